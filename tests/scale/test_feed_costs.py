@@ -17,8 +17,8 @@ from tests.support.suites import PROJECT
 pytestmark = [pytest.mark.integration, pytest.mark.extended, pytest.mark.timeout(600)]
 
 LIMITS = {
-    "first result": {RPC_CALLS: 54, STATUS_REPORTS: 2, SQL_STATEMENTS: 290, COMMITS: 9.7},
-    "later result": {RPC_CALLS: 41, STATUS_REPORTS: 1, SQL_STATEMENTS: 290, COMMITS: 9.7},
+    "first result": {RPC_CALLS: 19, STATUS_REPORTS: 2, SQL_STATEMENTS: 270, COMMITS: 8.7},
+    "later result": {RPC_CALLS: 15, STATUS_REPORTS: 1, SQL_STATEMENTS: 270, COMMITS: 8.7},
     "opened chart": {RPC_CALLS: 21, STATUS_REPORTS: 0.7, SQL_STATEMENTS: 56, COMMITS: 3.3},
 }
 """The limits for a patient's first result after a restart, for her next one an hour later, and for her whole chart.

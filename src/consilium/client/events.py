@@ -18,6 +18,7 @@ from weakref import WeakValueDictionary
 from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
 from consilium.client.rpc.own_writes import BEHIND
 from consilium.client.rpc.quorum import outage_since_ms
+from consilium.client.rpc.snapshots import end_snapshot
 from consilium.client.rpc.tips import tip_of
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
@@ -190,6 +191,7 @@ async def wait_until_visible(
     Raises:
         Refused: `rpc.behind` after `timeout_s`, and other `rpc.*` codes if a client reaches no node.
     """
+    end_snapshot()
     if height is None:
         height = max([await _last_changed_height(rpc) for rpc in clients], default=0)
     if outage_since_ms() is not None:  # Reads then include the last block.

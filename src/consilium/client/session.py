@@ -17,6 +17,7 @@ from consilium.client import managed_limits
 from consilium.client.certified_state import CertifiedState
 from consilium.client.rpc import BEFORE_ALL, Committed, Cursor, RpcClient
 from consilium.client.rpc.quorum import require_quorum
+from consilium.client.rpc.snapshots import end_snapshot
 from consilium.client.rpc.tips import tip_of
 from consilium.client.wallet import HeldWallet, Wallet
 from consilium.client.wallet.key_choice import (
@@ -331,6 +332,7 @@ class Session:
             Refused: if it is not admitted (`transaction.expired` once it can no longer be included) or not committed
                 in time.
         """
+        end_snapshot()
         await self._admit(signed.raw)
         certified = certified or self._certified
         broadcast_task = asyncio.create_task(self._broadcast_if_slow(signed.raw))

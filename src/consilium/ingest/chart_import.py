@@ -29,6 +29,7 @@ class QueuedRun:
         seed: Makes the ids of further records the same in every attempt.
         is_small: Whether the run is so small that it should share thread switches with other patients' runs.
         writer: The staff member who wrote the changes, even if their session has ended, or empty for a system.
+        has_records: Whether the journal is known to have a finished import for the patient.
     """
 
     deletions: Sequence[Deletion]
@@ -41,6 +42,7 @@ class QueuedRun:
     seed: bytes = b""
     is_small: bool = False
     writer: bytes = b""
+    has_records: bool = False
 
 
 @dataclass(frozen=True, slots=True)

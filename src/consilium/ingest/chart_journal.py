@@ -55,6 +55,9 @@ IN_TWO_CHARTS: Final = (
     "newer. Both charts have the record. Ask the sender which patient is right, and withdraw the other copy."
 )
 
+Note = Callable[[], Awaitable[None]]
+"""Durably stores something that must precede a bundle's records."""
+
 
 class ChartJournal:
     """The interface through which `ImportDriver` reads and writes the import journal. Methods raise Refused
@@ -79,6 +82,7 @@ class ChartJournal:
         self._reconciled = reconciled
         self._durable_cursors: dict[bytes, Cursor] = {}
         """The cursors up to which the journal lacks no record. An import stores its chart's in the summary."""
+        self._states_read_ahead: dict[bytes, tuple[bool, ChartSummary | None, bool]] = {}
         self.database = journal.database
         self.lease = lease
 
@@ -86,11 +90,16 @@ class ChartJournal:
         """Determine and record the outcome of the patient's interrupted imports."""
         await settle_chart(self._session, self._journal, patient)
 
+    def read_ahead(self, patient: bytes) -> None:
+        """Do the database reads of the next `catch_up` in this thread. The caller must hold the lease. This blocks."""
+        self._states_read_ahead[patient] = self._read_state(patient)
+
     async def catch_up(self, patient: bytes, wallet: Wallet | None, *, is_queued: bool = False) -> int:
         """Synchronise the journal with the chart, apply pending version replacements, and return how many were
         applied. A queued write continues from the cursor in the chart's summary instead of checking every record.
         """
-        has_unfinished_work, summary, reports_death = await self.database.read_grouped(
+        state = self._states_read_ahead.pop(patient, None)
+        has_unfinished_work, summary, reports_death = state or await self.database.read_grouped(
             self._read_state, patient
         )
         if has_unfinished_work:
@@ -175,10 +184,8 @@ class ChartJournal:
                 )
         return deletions
 
-    async def before_writing(
-        self, job: ChartImport, prepared: Prepared, changes: DeduplicationResult
-    ) -> None:
-        """Store what must survive a crash during the write: review items, care, skipped ids and categories."""
+    async def before_writing(self, job: ChartImport, changes: DeduplicationResult) -> None:
+        """Store what must survive a crash during the write: review items, care and skipped ids."""
         if changes.numbered_records:
             changes.unresolved += await self._records_elsewhere(job.patient, changes.numbered_records)
         if changes.unresolved:
@@ -190,14 +197,17 @@ class ChartJournal:
                 hold_late_preliminaries, self.database, job.source, job.patient, changes.late_preliminaries
             )
         await self.note_care(job.patient, changes, job.run.writer if job.run else b"")
-        if not changes.payloads:
-            return
-        if job.run is not None:
+        if changes.payloads and job.run is not None:
             await job.run.keep_same(changes.same)
-        await asyncio.gather(  # Concurrent writes share one commit.
-            self._classifier.note(job.bundle, job.patient, prepared),
-            self._classifier.note_served_ids(job.patient, changes),
-        )
+
+    def category_notes(
+        self, job: ChartImport, prepared: Prepared, changes: DeduplicationResult
+    ) -> list[Note]:
+        """Return the steps that store a bundle's categories, which `write_once` must take before it writes."""
+        return [
+            partial(self._classifier.note, job.bundle, job.patient, prepared),
+            partial(self._classifier.note_served_ids, job.patient, changes),
+        ]
 
     async def note_care(self, patient: bytes, changes: DeduplicationResult, creator: bytes = b"") -> None:
         """Durably store what the changes say about the patient's care and death."""
@@ -218,12 +228,13 @@ class ChartJournal:
         changes: DeduplicationResult,
         linked_record_ids: Collection[bytes],
         resumed_bundle_id: bytes | None,
+        notes: Sequence[Note] = (),
     ) -> Imported:
         """Call `write`, a partial `import_records`, so that the next import can learn its outcome after a crash.
 
         `source_digest` identifies the file or run, `linked_record_ids` are the new versions that `write`
         links to their predecessors, and `resumed_bundle_id` is the bundle that an earlier attempt left
-        incomplete.
+        incomplete. `notes` run first, and share their commit with the start of the import.
 
         Raises:
             Refused: `records.id_taken` if that bundle has other records, and as `import_records`.
@@ -234,7 +245,10 @@ class ChartJournal:
             else await self._anchored_ids(resumed_bundle_id, changes.fingerprints)
         )
         bundle_id = resumed_bundle_id or new_id()
-        await self.database.write_grouped(self._begin, patient, source_digest, bundle_id, changes)
+        await asyncio.gather(
+            *(note() for note in notes),
+            self.database.write_grouped(self._begin, patient, source_digest, bundle_id, changes),
+        )
         outbox = Outbox[Closing](recorder, BundleOutbox(self._journal, bundle_id))
         import_result = await outbox.run(
             lambda keep: write(bundle=bundle_id, keep_last=keep, anchored=anchored_ids), Closing

@@ -39,7 +39,7 @@ from consilium.ingest.validation.bundle import Entry
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:  # An import without a journal does not load the database layer.
-    from consilium.ingest.chart_journal import ChartJournal
+    from consilium.ingest.chart_journal import ChartJournal, Note
 
 
 class ImportOutcome(NamedTuple):
@@ -117,13 +117,14 @@ class ImportDriver:
         if run and not _is_by_part2_programme(prepared):
             await self._revisions.place_decisions(patient, changes)
         if journal:
-            await journal.before_writing(job, prepared, changes)
+            await journal.before_writing(job, changes)
+        notes = journal.category_notes(job, prepared, changes) if journal else ()
         import_result: Imported | None
         if is_banned and changes.corrected:
-            import_result, linked_count = await self._anchor_corrections(patient, changes, class_map)
+            import_result, linked_count = await self._anchor_corrections(patient, changes, class_map, notes)
         elif changes.payloads:
             import_result, linked_count = await self._anchor(
-                patient, job.digest, changes, class_map, job.progress, run.resumed if run else None
+                patient, job.digest, changes, class_map, job.progress, run.resumed if run else None, notes
             )
         else:
             import_result, linked_count = None, 0
@@ -237,14 +238,14 @@ class ImportDriver:
             await self.write(patient, deduplicator.sort((), (), deletions), None)
 
     async def _anchor_corrections(
-        self, patient: bytes, changes: DeduplicationResult, class_map: ClassMap | None
+        self, patient: bytes, changes: DeduplicationResult, class_map: ClassMap | None, notes: Sequence[Note]
     ) -> tuple[Imported, int]:
         """Write a banned institution's corrections. Raise Refused `writing.stopped` if the changes have new records.
 
         The bundles do not get the source's digest, so that a later attempt still records the rest.
         """
         results = [
-            (await self._anchor(patient, secrets.token_bytes(32), bundle, class_map))[0]
+            (await self._anchor(patient, secrets.token_bytes(32), bundle, class_map, notes=notes))[0]
             for bundle in banned_writes.correction_bundles(changes)
         ]
         if new_count := len(changes.payloads) - len(changes.corrected):
@@ -269,6 +270,7 @@ class ImportDriver:
         class_map: ClassMap | None,
         progress: Callable[[int, int], None] = lambda done_count, total: None,
         resumed_bundle_id: bytes | None = None,
+        notes: Sequence[Note] = (),
     ) -> tuple[Imported, int]:
         """Write the payloads as one bundle, and return the result and the number of records that were replaced."""
         can_link = changes.corrected and await corrections.can_correct(self._session)
@@ -288,7 +290,14 @@ class ImportDriver:
         if self._journal is None:
             return await write(), len(old_ids_by_new_id)
         import_result = await self._journal.write_once(
-            self._recorder, write, patient, source_digest, changes, old_ids_by_new_id, resumed_bundle_id
+            self._recorder,
+            write,
+            patient,
+            source_digest,
+            changes,
+            old_ids_by_new_id,
+            resumed_bundle_id,
+            notes,
         )
         return import_result, len(old_ids_by_new_id)
 

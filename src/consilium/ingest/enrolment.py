@@ -51,8 +51,10 @@ async def require_custody(session: Session, patient: bytes) -> None:
         Refused: `records.other_custodian`.
     """
     _, _, epoch = await recording.general_compartment(session, patient)
+    if session.identity in epoch.custodians:
+        return
     validators = {str(validator["institution"]) for validator in (await session.rpc.status())["validators"]}
-    if session.identity not in epoch.custodians and session.identity.hex() not in validators:
+    if session.identity.hex() not in validators:
         custodians_text = ", ".join(custodian.hex() for custodian in epoch.custodians)
         raise Refused(
             "records.other_custodian", f"the custodian of patient {patient.hex()} is {custodians_text}"

@@ -22,6 +22,7 @@ from consilium.client.operations.identity import managed
 from consilium.client.operations.records import epochs, records as recording, writing
 from consilium.client.operations.records.records import Imported, Payload
 from consilium.client.rpc import Cursor, RpcClient
+from consilium.client.rpc.snapshots import end_snapshot
 from consilium.client.session import RefusedByLedger, Session
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.classes import ClassMap
@@ -34,6 +35,7 @@ from consilium.database.journal import wait_until_shipped
 from consilium.database.managed_wallets import CLAIMED
 from consilium.database.wallet_folder import KEY_DIGITS, PASSPHRASE_BYTES, PASSPHRASE_FILE, wallet_name
 from consilium.ingest import enrolment
+from consilium.ingest.account_snapshots import take_account_snapshot
 from consilium.ingest.chart_import import ChartImport, QueuedRun
 from consilium.ingest.chart_journal import ChartJournal
 from consilium.ingest.classification.letters import LETTER_TYPES, is_letter
@@ -274,6 +276,7 @@ class Intake:
         recorder: The session of a practitioner who signs the records on the institution's behalf.
         class_map_cache: A cache of patients whose accounts are already set up, for long-running importers.
         checked_accounts: The cached patients whose basis and protection need no new check. The default is all of them.
+        unserved_accounts: Receives each patient of whom a custodian has missed its key shares.
         reconciled: A cache of the event up to which the journal is known to have each patient's records.
         issued: A cache of the Part 2 credentials on the ledger.
         lease: Keeps other writers out of a patient's chart while a file changes it (`ingest.queue.import_leases`).
@@ -295,6 +298,7 @@ class Intake:
         recorder: Session | None = None,
         class_map_cache: dict[bytes, ClassMap] | None = None,
         checked_accounts: set[bytes] | None = None,
+        unserved_accounts: set[bytes] | None = None,
         reconciled: dict[bytes, Cursor] | None = None,
         issued: IssuedCredentials | None = None,
         lease: Callable[[bytes], contextlib.AbstractAsyncContextManager[object]] = contextlib.nullcontext,
@@ -304,6 +308,7 @@ class Intake:
         self._session = Session(rpc, genesis, institution)
         self._class_map_cache = class_map_cache
         self._checked_accounts = checked_accounts
+        self._unserved_accounts = set() if unserved_accounts is None else unserved_accounts
         self._lease = lease
         self._vaults = tuple(vaults)
         self._accounts = accounts
@@ -416,13 +421,9 @@ class Intake:
         Raises:
             Refused: `records.other_custodian`, `database.locked`, a ledger error, or as `PatientMatcher.owner`.
         """
-        in_thread = self._journal.database.compute_grouped if run and run.is_small else asyncio.to_thread
-        owner, wallet_or_account = await in_thread(self._match, file)
-        patient, wallet = await self._account(owner, wallet_or_account)
-        if run is not None:  # The queue has its own lease.
-            return await self._import_matched(
-                file, owner, patient, wallet, progress, include_duplicates=again, run=run
-            )
+        if run is not None:
+            return await self._take_queued(file, progress, run, include_duplicates=again)
+        patient, _ = await self._account(*await asyncio.to_thread(self._match, file))
         async with self._lease(patient):
             # The previous holder of the lease may have enrolled the patient, which changes their wallet.
             owner, wallet_or_account = await asyncio.to_thread(self._match, file)
@@ -430,6 +431,40 @@ class Intake:
             return await self._import_matched(
                 file, owner, patient, wallet, progress, include_duplicates=again, run=None
             )
+
+    async def _take_queued(
+        self,
+        file: ValidatedFile,
+        progress: Callable[[int, int], None],
+        run: QueuedRun,
+        *,
+        include_duplicates: bool,
+    ) -> FileImportResult:
+        """Import a run under the queue's own lease, with few thread switches and requests."""
+
+        def match_and_read() -> tuple[MatchedPatient, Wallet | ExternalAccount]:
+            owner, wallet_or_account = self._match(file)
+            self._charts.read_ahead(wallet_or_account.identity)
+            return owner, wallet_or_account
+
+        in_thread = self._journal.database.compute_grouped if run.is_small else asyncio.to_thread
+        owner, wallet_or_account = await in_thread(match_and_read)
+        try:
+            await self._take_snapshot(wallet_or_account)
+            patient, wallet = await self._account(owner, wallet_or_account)
+            return await self._import_matched(
+                file, owner, patient, wallet, progress, include_duplicates=include_duplicates, run=run
+            )
+        finally:
+            end_snapshot()
+
+    async def _take_snapshot(self, wallet_or_account: Wallet | ExternalAccount) -> None:
+        patient = wallet_or_account.identity
+        wallet = None if isinstance(wallet_or_account, ExternalAccount) else wallet_or_account
+        is_checked = patient in (self._class_map_cache or ()) and patient in (self._checked_accounts or ())
+        await take_account_snapshot(
+            self._session, patient, wallet, self._other_custodians, checks_account=not is_checked
+        )
 
     async def record(
         self, file: ValidatedFile, earlier_classes: Mapping[str, tuple[int, ...]], *, again: bool
@@ -482,9 +517,7 @@ class Intake:
 
         async def open_account() -> ClassMap | None:
             if wallet is not None:
-                return await self._prepare_account(
-                    wallet, file, owner.patient.person, is_queued=run is not None
-                )
+                return await self._prepare_account(wallet, file, owner.patient.person, run)
             await enrolment.require_custody(self._session, patient)
             await self._matcher.record_account_grouped(file, patient)
             return None
@@ -715,7 +748,7 @@ class Intake:
         return key_state is None or key_state.revoked_ms is not None
 
     async def _prepare_account(
-        self, patient_wallet: Wallet, file: ValidatedFile, key: PatientKey, *, is_queued: bool
+        self, patient_wallet: Wallet, file: ValidatedFile, key: PatientKey, run: QueuedRun | None
     ) -> ClassMap:
         """Set up the patient's account if necessary, authorise this institution to record, and return the category
         map.
@@ -726,12 +759,15 @@ class Intake:
                 await self._renew_erased_keys(patient_wallet, key)
                 await self._invite(patient_wallet)
             return class_map
-        if is_queued and await self._is_served(patient_wallet.identity):
+        # An earlier import has delivered the key shares, and the network's replication maintains them.
+        if run and run.has_records and (await placement.membership(self._session)).is_replicated:
             await representation.entrust(
                 Session(self._rpc, self._genesis, patient_wallet), self._session.identity
             )
         else:
-            patient_wallet = await self._admit(patient_wallet, file, key)
+            patient_wallet = await self._admit(patient_wallet, file, key, run)
+            if run:
+                await self._take_snapshot(patient_wallet)
         await self._protect(patient_wallet)
         await self._renew_erased_keys(patient_wallet, key)
         await self._invite(patient_wallet)
@@ -772,14 +808,6 @@ class Intake:
             if account.manager == self._session.identity and keys == [patient_wallet.signing.public]:
                 await managed.protect(self._session, patient_wallet)
 
-    async def _is_served(self, patient: bytes) -> bool:
-        """Return whether the patient's custodians need no key shares from this import, because an earlier import has
-        delivered them and the network's replication maintains them.
-        """
-        if not await self._journal.database.read_grouped(self._journal.has_records, patient):
-            return False
-        return (await placement.membership(self._session)).is_replicated
-
     def _delivery_notes(
         self, patient: bytes, payloads: Sequence[Payload], *, lacks_basis: bool
     ) -> tuple[str, ...]:
@@ -800,7 +828,9 @@ class Intake:
             )
         return tuple(notes)
 
-    async def _admit(self, patient_wallet: Wallet, file: ValidatedFile, key: PatientKey) -> Wallet:
+    async def _admit(
+        self, patient_wallet: Wallet, file: ValidatedFile, key: PatientKey, run: QueuedRun | None
+    ) -> Wallet:
         """Enrol the patient, open their compartments, deliver key shares, and return the updated wallet."""
         patient_session = Session(self._rpc, self._genesis, patient_wallet)
         # A restore must know the wallet of every account on the ledger, or the patient would get a second account.
@@ -810,6 +840,8 @@ class Intake:
             self._session, patient_wallet, self._other_custodians, wait_for_backup
         )
         await self._matcher.record_account_grouped(file, patient_wallet.identity)
+        if run:
+            await self._take_snapshot(patient_wallet)
         # The institution holds the only wallet, so it must manage consent.
         is_managed = isinstance(self._accounts, FolderAccounts | ManagedAccounts)
         if is_managed and patient_wallet.compartments:
@@ -827,6 +859,7 @@ class Intake:
             lambda wallet: self._save(key, wallet),
             others=share_holders,
             operations=appointment,
+            note_unserved=partial(self._unserved_accounts.add, patient_wallet.identity),
         )
 
     def _save(self, key: PatientKey, wallet: Wallet) -> None:

@@ -63,12 +63,16 @@ def note_queued(transaction: DatabaseTransaction, account: bytes, consent_resour
         pending_restrictions.add(transaction, restriction)
 
 
+def has_pending(database: Database, account: bytes) -> bool:
+    """Return whether `submit_pending` may have work for an account. This blocks."""
+    return any(_submittable(database, account))
+
+
 async def submit_pending(session: Session, database: Database, account: bytes) -> None:
     """Put an account's pending restrictions and refusals on the ledger. Raises only errors that may pass.
 
     It does not wait for a patient who is not enrolled yet, or for a restriction that only she can sign again.
     """
-    await database.query(prepare, database)
     restrictions, refusals = await database.query_grouped(_submittable, database, account)
     if not (restrictions or refusals) or not await _is_enrolled(session, account):
         return

@@ -1,7 +1,7 @@
 """A client whose concurrent callers share requests, for programs that write to many charts at once.
 
 Every caller keeps its own transaction and its own errors. Nothing is cached, so each read is as current as a read
-through the wrapped client.
+through the wrapped client, unless its task has taken a snapshot (`snapshots`).
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Any, Final, TypeVar, cast
 from consilium.client.rpc.client import CALL_TIMEOUT_S, EVENTS_PER_CALL, RpcClient
 from consilium.client.rpc.quorum import outage_since_ms
 from consilium.client.rpc.results import Committed, EventAt, EventQuery, Submission
+from consilium.client.rpc.snapshots import current_snapshot
 from consilium.client.rpc.tips import tip_of
 from consilium.client.rpc.values import BEFORE_ALL, Cursor
 from consilium.ledger.errors import Refused
@@ -78,7 +79,10 @@ class _BatchingClient:
         return await self._status.call(None)
 
     async def tip_status(self) -> dict[str, Any]:
-        return await self._tip.call(None)
+        if (snapshot := current_snapshot()) is None:
+            return await self._tip.call(None)
+        snapshot.tip = snapshot.tip or await self._tip.call(None)
+        return snapshot.tip
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         return (await self._state_entries([key]))[0]
@@ -88,7 +92,13 @@ class _BatchingClient:
 
     async def _state_entries(self, keys: Sequence[bytes]) -> list[tuple[bytes | None, int]]:
         # A batch runs in a task of its own, which does not know of the caller's outage.
-        return await (self._states.call if outage_since_ms() is None else self._rpc.state_entries)(keys)
+        if outage_since_ms() is not None:
+            return await self._rpc.state_entries(keys)
+        if (snapshot := current_snapshot()) is None:
+            return await self._states.call(keys)
+        if missing_keys := [key for key in keys if key not in snapshot.entries]:
+            snapshot.entries.update(zip(missing_keys, await self._states.call(missing_keys), strict=True))
+        return [snapshot.entries[key] for key in keys]
 
     async def events(
         self,

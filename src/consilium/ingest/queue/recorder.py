@@ -15,11 +15,10 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, 
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
-from consilium.client.custody import placement
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.network.history import in_parts
 from consilium.client.operations.records import epochs
@@ -31,14 +30,15 @@ from consilium.database.queued_patients import LIVE, RESTRICTION
 from consilium.ingest.chart_import import QueuedRun
 from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
-from consilium.ingest.intake import Intake
+from consilium.ingest.intake import ExternalAccount, Intake
+from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.arrivals import Deletion
 from consilium.ingest.matching.discarded_records import may_have_lost_blocks
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.lost_records import LostRecordFinder, is_intact
 from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.matching.registrations import is_queued_report
-from consilium.ingest.pending_restrictions import submit_pending
+from consilium.ingest.pending_restrictions import has_pending, submit_pending
 from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.queue.contents import Item, Person, Share, encode
 from consilium.ingest.queue.held_parts import KEY_ERASED
@@ -47,6 +47,7 @@ from consilium.ingest.queue.patients import document, minimal_patient
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.ingest.validation.bundle import Bundle, Entry
 from consilium.ledger.errors import Refused
+from consilium.runtime.batching import WAITING_CALLS_MAX, Batcher
 from consilium.runtime.clock import monotonic_s
 
 RUN_ITEMS_MAX: Final = 1_000
@@ -104,6 +105,14 @@ class _EarlierAttempt:
     bundle: bytes | None = None
 
 
+class _AccountFacts(NamedTuple):
+    """What the database says about an account before a run."""
+
+    has_pending_restrictions: bool
+    has_records: bool
+    wallet_source: ManagedAccounts | ExternalAccount
+
+
 class QueueRecorder:
     """Records queued changes.
 
@@ -137,8 +146,10 @@ class QueueRecorder:
         self._reconciled_cursors: dict[bytes, Cursor] = {}
         self._expiry_lock = asyncio.Lock()
         self._checked_accounts: set[bytes] = set()
+        self._unserved_accounts: set[bytes] = set()
         self._since_s = self._kept_since_s = monotonic_s()
         self._issued_credentials = IssuedCredentials(session.rpc)
+        self._catch_ups = Batcher(self._catch_up, WAITING_CALLS_MAX, "rpc.busy")
         self._enrolment_slots = asyncio.Semaphore(ENROLMENTS_AT_ONCE_MAX)
 
     async def catch_up(self) -> None:
@@ -147,7 +158,11 @@ class QueueRecorder:
         Raises:
             Refused: `rpc.*`.
         """
+        await self._catch_ups.call(None)
+
+    async def _catch_up(self, callers: list[None]) -> list[None]:
         await wait_until_visible(self._session.rpc)
+        return callers
 
     async def record(
         self,
@@ -162,13 +177,12 @@ class QueueRecorder:
 
         Errors from `Intake.take` and `RecordWithdrawer` propagate.
         """
-        journal = self._journal
-        await submit_pending(
-            self._session, journal.database, identity
-        )  # No record may overtake her restriction.
-        is_known = identity in self._class_maps or await journal.database.read_grouped(
-            journal.has_records, identity
-        )
+        facts = await self._facts_of(identity)
+        is_known = identity in self._class_maps or facts.has_records
+        if facts.has_pending_restrictions:  # No record may overtake her restriction.
+            await submit_pending(self._session, self._journal.database, identity)
+        # A run reads the facts again if anything has come in between.
+        fresh_facts = facts if is_known and not (is_retry or facts.has_pending_restrictions) else None
         async with contextlib.nullcontext() if is_known else self._enrolment_slots:
             for run_number, (part, queued_items) in enumerate(split_into_runs(parts)):
                 items = [
@@ -179,8 +193,21 @@ class QueueRecorder:
                 if not (
                     is_retry and await self._finish_interrupted_run(identity, part, items, digest, progress)
                 ):
-                    await self._run(identity, part, items, digest, progress, _RESUME if is_retry else _FIRST)
+                    await self._run(
+                        identity, part, items, digest, progress, _RESUME if is_retry else _FIRST, fresh_facts
+                    )
                 progress.items += len(queued_items)
+                fresh_facts = None
+
+    async def _facts_of(self, identity: bytes) -> _AccountFacts:
+        journal = self._journal
+        return await journal.database.read_grouped(
+            lambda: _AccountFacts(
+                has_pending(journal.database, identity),
+                journal.has_records(identity),
+                self._accounts.wallet_source(identity),
+            )
+        )
 
     async def _run(
         self,
@@ -190,11 +217,12 @@ class QueueRecorder:
         digest: bytes,
         progress: RecordingProgress,
         attempt: int,
+        facts: _AccountFacts | None = None,
     ) -> None:
         """Record one run of changes. Each record keeps its assigned id, unless the ledger has an unusable record with
         that id.
         """
-        earlier_attempt = _EarlierAttempt()
+        earlier_attempt, facts = _EarlierAttempt(), facts or await self._facts_of(identity)
         if attempt != _FIRST:
             earlier_attempt = await self._earlier_attempt(changes, may_resume=attempt == _RESUME)
         sent_ids = {
@@ -243,10 +271,11 @@ class QueueRecorder:
             b"" if attempt == _AFRESH else digest,
             attempt == _FIRST and sum(len(change.raw or b"") for change in changes) <= SMALL_BYTES,
             writer=part.recorder or part.writer,
+            has_records=facts.has_records,
         )
         was_set_up = identity in self._class_maps
         try:
-            intake = await self._build_importer(part, identity)
+            intake = await self._build_importer(part, identity, facts)
             import_result = await intake.take(self._as_import_file(part, changes_to_send, digest), run=run)
         except Refused as refusal:
             self._class_maps.pop(identity, None)  # The patient's compartments may have changed.
@@ -344,7 +373,7 @@ class QueueRecorder:
 
         Raises Refused if that is unknown.
         """
-        intake = await self._build_importer(part, identity)
+        intake = await self._build_importer(part, identity, await self._facts_of(identity))
         run = await asyncio.to_thread(self._inbox.load_run, digest)
         if not run.is_done and await _is_new(intake, self._as_import_file(part, changes, digest)):
             return False
@@ -353,7 +382,7 @@ class QueueRecorder:
         progress.height = int((await self._session.rpc.status())["height"])
         return True
 
-    async def _build_importer(self, part: Share, identity: bytes) -> Intake:
+    async def _build_importer(self, part: Share, identity: bytes, facts: _AccountFacts) -> Intake:
         other_custodians = await self._custodians()
         async with self._expiry_lock:
             if (
@@ -365,7 +394,7 @@ class QueueRecorder:
             self._session.rpc,
             self._session.genesis,
             self._session.wallet,
-            await self._journal.database.read_grouped(self._accounts.wallet_source, identity),
+            facts.wallet_source,
             self._journal,
             other_custodians=other_custodians,
             systems=self._systems,
@@ -374,6 +403,7 @@ class QueueRecorder:
             recorder=self._signer(part.recorder),
             class_map_cache=self._class_maps,
             checked_accounts=self._checked_accounts,
+            unserved_accounts=self._unserved_accounts,
             reconciled=self._reconciled_cursors,
             issued=self._issued_credentials,
         )
@@ -381,17 +411,19 @@ class QueueRecorder:
     async def _expire_caches(self) -> None:
         """Forget the accounts' checks, and also their set-up if repeating it could repair something.
 
-        That is so if a recovery may have discarded it, or if no replication delivers the key shares that a custodian
-        has missed.
+        That is so if a recovery may have discarded it, or if a custodian has missed its key shares.
         """
         if (
             monotonic_s() - self._kept_since_s > SETUP_KEPT_S
             or len(self._class_maps) > SETUP_CACHE_MAX
             or await may_have_lost_blocks(self._session)
-            or not (await placement.membership(self._session)).is_replicated
         ):
             self._class_maps.clear()
             self._kept_since_s = monotonic_s()
+        # An account that is being set up is not cached yet, so it must stay listed.
+        for account in self._unserved_accounts & self._class_maps.keys():
+            del self._class_maps[account]
+            self._unserved_accounts.remove(account)
         self._checked_accounts.clear()
         self._reconciled_cursors.clear()
         self._since_s = monotonic_s()

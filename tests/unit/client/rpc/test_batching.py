@@ -1,12 +1,17 @@
 """Concurrent writers share requests, but neither transactions nor errors."""
 
 import asyncio
+import contextvars
 
+import pytest
+
+from consilium.client.events import wait_until_visible
 from consilium.client.operations.records import records
-from consilium.client.rpc import Committed
+from consilium.client.rpc import Committed, snapshots
 from consilium.client.rpc.batching import batching_client
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
+from consilium.contracts.people.identity import IDENTITIES
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import empty_network
 
@@ -24,6 +29,28 @@ async def test_a_rejected_transaction_does_not_affect_the_others_in_its_call():
         assert first.id != third.id
         assert [len(one.leaf.results) for one in (first, third)] == [1, 1]
         assert (network.rpc.calls.count("submit"), network.rpc.calls.count("status")) == (1, 1)
+
+
+@pytest.mark.parametrize("ending", ["transaction", "wait", "expiry", "end"])
+async def test_a_snapshot_serves_only_its_own_task_until_it_ends(ending, monkeypatch):
+    async with empty_network() as network:
+        own, newcomer = network.north, Wallet.create("", "patient")
+        session = Session(batching_client(own.rpc), own.genesis, own.wallet, clock_ms=lambda: own.clock_ms)
+        # Another program enrols the newcomer after the snapshot.
+        await snapshots.take_snapshot(session.rpc, [IDENTITIES.key(newcomer.identity)])
+        await asyncio.create_task(records.enrol(own, "patient", newcomer), context=contextvars.Context())
+        assert await session.state(IDENTITIES, newcomer.identity) is None
+        assert await asyncio.create_task(session.state(IDENTITIES, newcomer.identity)) is not None
+        if ending == "transaction":
+            await records.enrol(own, "patient", Wallet.create("", "patient"))
+        elif ending == "wait":
+            await wait_until_visible(session.rpc)
+        elif ending == "expiry":
+            expires_s = snapshots.current_snapshot().expires_s
+            monkeypatch.setattr(snapshots, "monotonic_s", lambda: expires_s)
+        else:
+            snapshots.end_snapshot()
+        assert await session.state(IDENTITIES, newcomer.identity) is not None
 
 
 async def test_a_refused_envelope_fails_only_its_own_caller():

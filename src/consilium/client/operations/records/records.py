@@ -281,6 +281,7 @@ async def open_compartments(
     *,
     others: Mapping[bytes, RpcClient] = _NO_CUSTODIANS,
     operations: Sequence[Operation] = (),
+    note_unserved: Callable[[], None] = lambda: None,
 ) -> Wallet:
     """Create a patient's compartments for all sensitivity categories. Calling it again resumes after a crash.
 
@@ -297,6 +298,7 @@ async def open_compartments(
             replicated network they get their shares through the session's node, and otherwise from `deliver_shares`.
         operations: Further operations of the patient. They join the transaction that creates the compartments, or get
             their own if the compartments exist.
+        note_unserved: Called if a custodian has not received its key shares.
 
     Returns:
         The wallet with its compartment secrets.
@@ -334,7 +336,13 @@ async def open_compartments(
         }
     custodian_clients = await placement.with_relays(session, {custodian: session.rpc, **others}, network)
     await _deliver_shares(
-        session, patient, custodian_clients, transaction_id, include_reshared=False, current_epochs=epochs
+        session,
+        patient,
+        custodian_clients,
+        transaction_id,
+        include_reshared=False,
+        current_epochs=epochs,
+        note_unserved=note_unserved,
     )
     if operations and transaction_id is None:
         await session.submit(operations, certified=True)
@@ -371,6 +379,7 @@ async def _deliver_shares(
     *,
     include_reshared: bool,
     current_epochs: Mapping[bytes, tuple[int, records.Epoch]] | None = None,
+    note_unserved: Callable[[], None] = lambda: None,
 ) -> tuple[bytes, ...]:
     """Implement `deliver_shares`. Epochs that the custodians have re-shared are included only with `include_reshared`.
 
@@ -394,9 +403,7 @@ async def _deliver_shares(
         is_reshared = wallet_commitments[0] == epoch.point and not is_original
         if is_reshared and not include_reshared:
             continue
-        for custodian_id in epoch.custodians:
-            if custodian_id not in keys_by_custodian:  # most compartments have the same custodians
-                keys_by_custodian[custodian_id] = (await session.identity_of(custodian_id)).encryption_key
+        await _add_custodian_keys(session, epoch, keys_by_custodian)
         commitments = tuple(epoch.commitments) if is_reshared else wallet_commitments
         key = CompartmentKey(session.chain_id, compartment_id, epoch_number, commitments)
         encrypt = encrypt_wallet_shares if is_reshared else encrypt_key_shares
@@ -423,7 +430,10 @@ async def _deliver_shares(
 
     async with _deliveries.setdefault(id(session.rpc), asyncio.Semaphore(DELIVERIES_AT_ONCE)):
         custodians = {custodian_id: custodian_clients[custodian_id] for custodian_id in shares_by_custodian}
-        return await send_to_all(custodians, deliver_to, is_enough, can_spare=is_node_error)
+        silent_custodians = await send_to_all(custodians, deliver_to, is_enough, can_spare=is_node_error)
+    if silent_custodians or keys_by_custodian.keys() - custodians.keys():
+        note_unserved()
+    return silent_custodians
 
 
 async def deliver_begun(
@@ -782,7 +792,7 @@ async def _encryption_targets(
     ):
         raise Refused("records.unknown_compartment", f"patient {patient.hex()} has no general compartment")
     targets: dict[_TargetKey, Place] = {}
-    keys_by_custodian: dict[bytes, bytes] = {}  # Most compartments have the same custodians.
+    keys_by_custodian: dict[bytes, bytes] = {}
     for key, payload in {_target_key(payload): payload for payload in payloads}.items():
         if payload.compartments:
             compartment_ids = list(payload.compartments)
@@ -800,10 +810,7 @@ async def _encryption_targets(
         else:
             raise Refused("records.class_map_missing", patient.hex())
         main_id, epoch_number, epoch = await _main_compartment(session, compartment_ids)
-        if new_ids := [custodian for custodian in epoch.custodians if custodian not in keys_by_custodian]:
-            custodian_states = await session.states(identities.IDENTITIES, new_ids)
-            for custodian, state in zip(new_ids, custodian_states, strict=True):
-                keys_by_custodian[custodian] = (state or await session.identity_of(custodian)).encryption_key
+        await _add_custodian_keys(session, epoch, keys_by_custodian)
         targets[key] = Place(
             main_id,
             tuple(sorted(set(compartment_ids) - {main_id})),
@@ -812,6 +819,16 @@ async def _encryption_targets(
             tuple(keys_by_custodian[custodian] for custodian in epoch.custodians),
         )
     return general_id, targets
+
+
+async def _add_custodian_keys(
+    session: Session, epoch: records.Epoch, keys_by_custodian: dict[bytes, bytes]
+) -> None:
+    """Add the encryption keys that are missing for an epoch. Most compartments have the same custodians."""
+    if new_ids := [custodian for custodian in epoch.custodians if custodian not in keys_by_custodian]:
+        custodian_states = await session.states(identities.IDENTITIES, new_ids)
+        for custodian, state in zip(new_ids, custodian_states, strict=True):
+            keys_by_custodian[custodian] = (state or await session.identity_of(custodian)).encryption_key
 
 
 async def _main_compartment(

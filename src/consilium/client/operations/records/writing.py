@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from consilium.client.certified_state import CertifiedState, judge_in_rounds
 from consilium.client.operations.network.rules import shared_version
 from consilium.client.rpc import Committed, RpcClient
+from consilium.client.rpc.snapshots import snapshot_values
 from consilium.client.session import Session, new_id
 from consilium.client.wallet.pseudonyms import institutions_of
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -102,7 +103,7 @@ async def lacks_reason(session: Session, author: bytes, patient: bytes) -> bool:
             return False
         return reasons.reason_of(state, author, patient, time_ms) == reasons.NO_REASON
 
-    return await judge_in_rounds(session.rpc.states, check)
+    return await judge_in_rounds(session.rpc.states, check, snapshot_values())
 
 
 async def announce_corrections(
