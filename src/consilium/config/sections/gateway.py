@@ -344,7 +344,7 @@ class GatewaySection(Section, frozen=True):
         bool,
         Meta(
             description="Record accepted writes in a process of their own, so that they do not delay reads. It lets "
-            "routine HL7 v2 results wait up to three seconds to share a block. false: save that process's memory."
+            "routine results of a feed wait up to three seconds to share a block. false: save that process's memory."
         ),
     ] = True
     mllp_host: Annotated[

@@ -94,7 +94,9 @@ class ResourceWriter:
         self._sender_ids = sender_ids
         self._pending_writes = sender_ids.writes
         self._finder = finder
-        self._table = network_table_of(self._pending_writes.store.database.config)
+        config = self._pending_writes.store.database.config
+        self._table = network_table_of(config)
+        self._gathers_results = config is not None and config.gateway.recorder_process
         self._is_shared = is_shared
         self._secrets = SecretCache(self._pending_writes.store.database)
         self.stored_files: StoredFiles | None = None
@@ -292,6 +294,9 @@ class ResourceWriter:
             requester.session,
             companion=companion,
             retry_seed=_retry_seed(step for step, _ in changes),
+            is_routine=self._gathers_results
+            and requester.is_service
+            and all(_is_new_result(step) for step, _ in changes),
         )
         try:
             accepted_batch = await self._pending_writes.queue.take(batch)
@@ -533,6 +538,10 @@ def _is_plain_create(step: Step) -> bool:
         and step.before is None
         and step.patient is not None
     )
+
+
+def _is_new_result(step: Step) -> bool:
+    return step.kind in ("Observation", "DiagnosticReport", "Specimen") and step.before is None
 
 
 def _retry_seed(steps: Iterable[Step]) -> RetrySeed | None:
