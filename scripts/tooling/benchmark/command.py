@@ -16,6 +16,7 @@ from scripts.tooling.benchmark import (
     access,
     advice,
     bulk,
+    capacity,
     claims,
     cometbft,
     delays,
@@ -42,7 +43,9 @@ from scripts.tooling.benchmark import (
     overload,
     patients,
     peers,
+    peers_versions,
     portal,
+    postgresql,
     region,
     repair,
     report,
@@ -54,6 +57,7 @@ from scripts.tooling.benchmark import (
     sync,
     written,
 )
+from scripts.tooling.benchmark.checkouts import checkout_option
 
 POSITIVE_OPTIONS = (
     "times",
@@ -89,13 +93,16 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     commands = parser.add_subparsers(
         dest="command",
         required=True,
-        metavar="figures|feed|cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|growth|region|inbox|imaging|opening|matching|discovery|queue|state",
+        metavar="figures|feed|capacity|cluster|peers|overload|steady|steps|rpc|access|bulk|fhir|files|repair|portal|sync|observers|devices|genomes|claims|advice|journal|patients|growth|region|inbox|imaging|opening|matching|discovery|queue|state",
     )
     figures.add_options(
         commands.add_parser("figures", help="measure and write the tables of docs/performance.md")
     )
     feed.add_options(
         commands.add_parser("feed", help="a hospital's HL7 v2 feed, against the previous release")
+    )
+    capacity.add_options(
+        commands.add_parser("capacity", help="the HL7 v2 results a second that one member sustains")
     )
     rounds.add_options(
         commands.add_parser("cluster", help="a cluster under load: throughput, latency, CPU, memory")
@@ -186,6 +193,14 @@ def _add_peers_options(parser: argparse.ArgumentParser) -> None:
         choices=("plain", "iavl"),
         default="plain",
         help="CometBFT's state store; iavl supports proofs, as ours does",
+    )
+    add(
+        "--against",
+        type=lambda folder: folder and checkout_option(folder),
+        nargs="?",
+        const="",
+        metavar="FOLDER",
+        help="compare with another checkout on the same loads (without FOLDER: the previous release)",
     )
     fhir_peers.add_options(parser)
 
@@ -368,6 +383,10 @@ def main() -> int:
         measurements = asyncio.run(rounds.run(options, progress))
         if options.plot is not None:
             report.plot(measurements, options.plot)
+    elif options.command == "peers" and options.against is not None:
+        if options.fhir and (reason := fhir_load.missing()) is not None:
+            return _left_out(options, reason)
+        measurements = peers_versions.run(options, progress)
     elif options.command == "peers":
         reason = fhir_peers.missing(options) if options.fhir else cometbft.missing()
         if reason is not None:
@@ -424,6 +443,10 @@ def main() -> int:
         measurements = opening.run(options, progress)
     elif options.command == "feed":
         measurements = feed.run(options, progress)
+    elif options.command == "capacity":
+        if "postgresql" in options.databases and (reason := postgresql.missing()) is not None:
+            return _left_out(options, reason)
+        measurements = asyncio.run(capacity.run(options, progress))
     elif options.command == "matching":
         measurements = matching.run(options, progress)
     elif options.command == "discovery":

@@ -3,20 +3,22 @@
 import pytest
 
 from scripts.tooling import ROOT
-from scripts.tooling.benchmark import command, feed
+from scripts.tooling.benchmark import checkouts, command, feed
 
 
 def test_the_checkouts_take_turns_to_go_first(tmp_path, monkeypatch):
     (tmp_path / "src" / "consilium").mkdir(parents=True)
-    checkouts, current_costs_ms = [], iter((40, 60, 50))
+    measured_checkouts, current_costs_ms = [], iter((40, 60, 50))
 
     def run_program(checkout, *_arguments):
-        checkouts.append(checkout)
+        measured_checkouts.append(checkout)
         return dict.fromkeys(feed.TARGETS, next(current_costs_ms) if checkout == ROOT else 100)
 
-    monkeypatch.setattr(feed, "run_program", run_program)
-    figures = feed.run(command.parse(["feed", "--against", str(tmp_path)]), lambda text: None)
-    assert [checkout == ROOT for checkout in checkouts] == [False, True, True, False, False, True]
+    monkeypatch.setattr(checkouts, "run_program", run_program)
+    figures = feed.run(
+        command.parse(["feed", "--without-hapi", "--against", str(tmp_path)]), lambda text: None
+    )
+    assert [checkout == ROOT for checkout in measured_checkouts] == [False, True, True, False, False, True]
     assert "burst: 0.50 (0.40 to 0.60), target 0.6" in figures["summary"]
 
 
