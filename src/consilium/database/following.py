@@ -39,6 +39,9 @@ STOPS: Final = SCHEMA.table(
     sa.Column("value", sa.LargeBinary, nullable=False),
     retainable=False,
 )
+_SOME_PATIENTS: Final = sa.bindparam("some", expanding=True, type_=sa.LargeBinary)
+_OF_PATIENTS: Final = sa.select(FOLLOWERS.c.value).where(FOLLOWERS.c.patient.in_(_SOME_PATIENTS))
+_PLANS: Final = care_plans.PATIENTS.select().where(care_plans.PATIENTS.c.patient.in_(_SOME_PATIENTS))
 
 
 class Follower(msgspec.Struct, frozen=True):
@@ -126,13 +129,11 @@ def find(transaction: DatabaseTransaction, patient: bytes, name: str) -> Followe
 def stored(transaction: DatabaseTransaction, accounts: Collection[bytes], now_ms: int) -> list[Follower]:
     """Return the unexpired entries of a patient's accounts, oldest first, whether or not she has stopped them."""
     refs = [transaction.database.patient_ref(account) for account in accounts]
-    values = transaction.execute(sa.select(FOLLOWERS.c.value).where(FOLLOWERS.c.patient.in_(refs))).scalars()
+    values = transaction.execute(_OF_PATIENTS, {"some": refs}).scalars()
     followers = [transaction.unpack(value, Follower) for value in values.all()]
     if all(follower.reason != "care-plan" for follower in followers):
         # An earlier release noted its plans only in that store.
-        plans = care_plans.PATIENTS
-        query = sa.select(plans.c.value, plans.c.has_plan).where(plans.c.patient.in_(refs))
-        for row in transaction.execute(query).all():
+        for row in transaction.execute(_PLANS, {"some": refs}).all():
             if row.has_plan:
                 plan = transaction.unpack(row.value, care_plans.FollowUp)
                 # That store does not know the plan's category.

@@ -54,6 +54,8 @@ REQUEST_TIMEOUT_S: Final = 3.0
 SHIPPED_TIMEOUT_S: Final = 5.0
 _ROUND_REQUEST: Final = {"source": "round request", "row_key": "", "revision": 1}
 """A change that names no table. It asks the node to ship now, and the node deletes it like any other change."""
+_POSITION: Final = POSITION.select()
+_ANY_CHANGE: Final = CHANGES.select().limit(1)
 _IS_ROUND_REQUESTED: Final = CHANGES.select().where(CHANGES.c.source == _ROUND_REQUEST["source"])
 _EVENTS: Final = ("insert", "update", "delete")
 
@@ -100,10 +102,10 @@ def _pending_round(transaction: BaseTransaction) -> int | None:
     """Return how many times the node has finished shipping all changes to the backup target, or None if no change is
     waiting to be shipped.
     """
-    position = transaction.execute(POSITION.select()).first()
+    position = transaction.execute(_POSITION).first()
     if position is None:
         return None
-    is_waiting = position.has_gap or transaction.execute(CHANGES.select().limit(1)).first() is not None
+    is_waiting = position.has_gap or transaction.execute(_ANY_CHANGE).first() is not None
     return int(position.rounds) if is_waiting or not _triggers(transaction) else None
 
 

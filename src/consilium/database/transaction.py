@@ -177,7 +177,14 @@ class BaseTransaction:
 
     def rows_of(self, table: sa.Table, patient: bytes) -> Iterator[sa.Row[Any]]:
         """Yield the rows of the patient with this id on the ledger, in the order of the table's primary key."""
-        for page in self.pages(table, table.c[PATIENT] == self.database.patient_ref(patient)):
+        patient_ref = self.database.patient_ref(patient)
+        if (
+            len(rows := self.execute(_first_page_query(table, STREAM_PAGE_ROWS), {"of": patient_ref}).all())
+            < STREAM_PAGE_ROWS
+        ):
+            yield from rows
+            return
+        for page in self.pages(table, table.c[PATIENT] == patient_ref):
             yield from page
 
     def counter_value(self, counter: str) -> int:
@@ -342,6 +349,13 @@ def insert_or_add(backend: type[Backend], column: sa.Column[int]) -> sa.Executab
         index_elements=list(column.table.primary_key),
         set_={column.name: column + insert.excluded[column.name]},
     )
+
+
+@cache
+def _first_page_query(table: sa.Table, row_count: int) -> sa.Executable:
+    """Return the query for a patient's first rows. Building it costs more than running it."""
+    is_patients = table.c[PATIENT] == sa.bindparam("of", type_=sa.LargeBinary)
+    return table.select().where(is_patients).order_by(*table.primary_key).limit(row_count)
 
 
 def pages_of(

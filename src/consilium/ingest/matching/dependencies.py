@@ -17,6 +17,11 @@ from consilium.ingest.matching.tables import DEPENDENCIES, RECLASSIFICATIONS
 
 NAMES_PER_STATEMENT: Final = 500
 
+_ANY_DEPENDENCY: Final = sa.select(DEPENDENCIES.c.name).where(
+    DEPENDENCIES.c.patient == sa.bindparam("of", type_=sa.LargeBinary),
+    DEPENDENCIES.c.name.in_(sa.bindparam("some", expanding=True, type_=sa.LargeBinary)),
+)
+
 
 def note(transaction: DatabaseTransaction, account: bytes, names: Collection[str]) -> None:
     """Store that some of an account's records inherit the categories of these names."""
@@ -30,12 +35,10 @@ def may_have_dependents(transaction: DatabaseTransaction, account: bytes, names:
     if list(transaction.rows_of(RECLASSIFICATIONS, account)):
         return True
     name_hashes = _hashes(transaction, account, names)
-    query = sa.select(DEPENDENCIES.c.name).where(
-        DEPENDENCIES.c.patient == transaction.database.patient_ref(account)
-    )
+    patient_ref = transaction.database.patient_ref(account)
     return any(
         transaction.execute(
-            query.where(DEPENDENCIES.c.name.in_(name_hashes[start : start + NAMES_PER_STATEMENT]))
+            _ANY_DEPENDENCY, {"of": patient_ref, "some": name_hashes[start : start + NAMES_PER_STATEMENT]}
         ).first()
         for start in range(0, len(name_hashes), NAMES_PER_STATEMENT)
     )

@@ -78,6 +78,9 @@ _FINISHED_ROWS: Final = _FINISHED_FINGERPRINTS.add_columns(FINGERPRINTS.c.positi
 _BUNDLE_FINGERPRINTS: Final = sa.select(FINGERPRINTS.c.fingerprints).where(
     FINGERPRINTS.c.patient == _PATIENT, FINGERPRINTS.c.bundle == sa.bindparam("bundle_key")
 )
+_SOME_PLACEMENTS: Final = PLACEMENTS.select().where(
+    PLACEMENTS.c.url.in_(sa.bindparam("some", expanding=True, type_=sa.LargeBinary))
+)
 _IMPORTS_OF_FILE: Final = IMPORTS.select().where(IMPORTS.c.file == sa.bindparam("file"))
 _UNSETTLED: Final = IMPORTS.select().where(
     IMPORTS.c.patient == _PATIENT, IMPORTS.c.is_done == sa.false(), IMPORTS.c.closing.is_not(None)
@@ -573,8 +576,8 @@ class IntakeJournal:
         with self.database.write() as transaction:
             self._fence(transaction, patient_ref)
             for start in range(0, len(url_hashes), NAMES_PER_STATEMENT):
-                url_filter = PLACEMENTS.c.url.in_(url_hashes[start : start + NAMES_PER_STATEMENT])
-                for row in transaction.execute(PLACEMENTS.select().where(url_filter)).all():
+                values = {"some": url_hashes[start : start + NAMES_PER_STATEMENT]}
+                for row in transaction.execute(_SOME_PLACEMENTS, values).all():
                     placement = Placement(
                         urls_by_hash[row.url], *transaction.unpack(row.placement, tuple[bytes, int])
                     )
