@@ -21,6 +21,8 @@ GATHER_MS: Final = 3_000
 """How long routine results may wait, so that they share blocks."""
 NOTICE_AFTER_MS: Final = 1_500
 """A part that the ledger records sooner than this needs no notices of its own."""
+ROUTINE_NOTICE_AFTER_MS: Final = 15_000
+"""The same time for routine results. Their previews would slow down a recorder that is only working off a burst."""
 
 SCHEMA: Final = StoreSchema("queued_patients")
 PATIENTS: Final = SCHEMA.table(
@@ -71,7 +73,7 @@ def note_accepted(transaction: DatabaseTransaction, parts: Iterable[tuple[bytes,
         row = dict(stored) if stored else _new_row(transaction, owner, account)
         row["priority"] = min(*priorities, row["priority"])
         if priorities != {HISTORY}:
-            due_ms = now_ms + NOTICE_AFTER_MS + (GATHER_MS if min(priorities) >= HISTORY else 0)
+            due_ms = now_ms + (ROUTINE_NOTICE_AFTER_MS if min(priorities) >= HISTORY else NOTICE_AFTER_MS)
             row["due_ms"] = min(due_ms, row["due_ms"] or due_ms)
         if CRITICAL in priorities:
             row["critical_ms"] = row["critical_ms"] or now_ms

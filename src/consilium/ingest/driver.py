@@ -33,6 +33,7 @@ from consilium.ingest.matching.moved_copies import is_moved_copy
 from consilium.ingest.matching.moved_records import drop_returning
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ingest.matching.related_records import have_senders_keys
 from consilium.ingest.payloads import Prepared, labelled_as_repair
 from consilium.ingest.revisions import RevisionResolver
 from consilium.ingest.validation.bundle import Entry
@@ -189,13 +190,14 @@ class ImportDriver:
         stays in memory only during this call. It is not loaded if its summary shows that all resources are new, and
         HL7 v2 messages load only their related records.
         """
-        journal, has_keys = self._journal, _has_only_senders_keys(job)
+        journal, run = self._journal, job.run
+        deletions = run.deletions if run else ()
+        has_keys = run is not None and not run.recorded and have_senders_keys(job.bundle.entries, deletions)
         may_skip_index = has_keys or (not prepared and _only_creates(job))
         if journal and may_skip_index and (birth_date := journal.birth_date(job.patient)) is not None:
             prepared = prepared or job.classify(birth_date)
             compare = partial(self._deduplicate, job, prepared, lost_ids=lost_ids, contents=contents)
             if has_keys:
-                deletions = job.run.deletions if job.run else ()
                 if (changes := journal.related(job.patient).compare(compare, deletions)) is not None:
                     return prepared, changes
             elif are_independent(changes := compare(RecordIndex()), prepared) and not journal.may_have(
@@ -314,22 +316,6 @@ def _only_creates(job: ChartImport) -> bool:
     if job.run is None or job.run.deletions or job.run.recorded:
         return False
     return are_plain(job.bundle.entries)
-
-
-def _has_only_senders_keys(job: ChartImport) -> bool:
-    """Return whether a job is the first attempt at a queued run of HL7 v2 messages, whose keys find related records."""
-    return (
-        job.run is not None
-        and not job.run.recorded
-        and all(deletion.version for deletion in job.run.deletions)
-        and all(
-            entry.version
-            and entry.version.key
-            and (entry.version.group or entry.resource_type != "Observation")
-            and not (entry.condition and entry.condition.needs_journal)
-            for entry in job.bundle.entries
-        )
-    )
 
 
 def are_plain(entries: Iterable[Entry]) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 import pytest
@@ -60,6 +61,8 @@ def related_records_suffice(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     compare, differences = RelatedRecords.compare, []
 
     def compare_twice(related: RelatedRecords, compare_with: Any, deletions: Any) -> Any:
+        if not isinstance(compare_with, partial):  # A preview compares with its own copy of the chart.
+            return compare(related, compare_with, deletions)
         driver: ImportDriver = compare_with.func.__self__
         job, changes = compare_with.args[0], compare(related, compare_with, deletions)
         # Without a seed, each comparison assigns other ids.

@@ -15,6 +15,7 @@ from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint
 from consilium.ingest.matching.moved_copies import is_moved_copy, likeness
 from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ingest.validation.bundle import Entry
 
 PATIENTS: Final = b"every Patient"
 """The key that all of a chart's Patient records share."""
@@ -23,6 +24,17 @@ COMPARISONS_MAX: Final = 4
 
 RowLoader = Callable[[Collection[bytes], Collection[int]], Mapping[int, Sequence[RecordFingerprint]]]
 """Takes some keys and the positions to skip, and returns the journal's rows that have one of the keys."""
+
+
+def have_senders_keys(entries: Iterable[Entry], deletions: Iterable[Deletion]) -> bool:
+    """Return whether a batch has only changes from HL7 v2 messages, whose keys find all related records."""
+    return all(deletion.version for deletion in deletions) and all(
+        entry.version
+        and entry.version.key
+        and (entry.version.group or entry.resource_type != "Observation")
+        and not (entry.condition and entry.condition.needs_journal)
+        for entry in entries
+    )
 
 
 def keys_of(fingerprint: RecordFingerprint) -> set[bytes]:

@@ -10,7 +10,7 @@ import asyncio
 import hashlib
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple
@@ -35,6 +35,7 @@ from consilium.ingest.matching.moved_records import drop_returning
 from consilium.ingest.matching.order_status import with_status
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ingest.matching.related_records import RelatedRecords, have_senders_keys, keys_of
 from consilium.ingest.payloads import FHIR_JSON, Prepared
 from consilium.ingest.queue.contents import Item
 from consilium.ingest.queue.inbox import Inbox
@@ -110,6 +111,7 @@ class ChartPreview:
         self._is_loaded = False
         self._birth_date = ""
         self._fingerprints: list[RecordFingerprint] = []
+        self._positions_by_key: dict[bytes, list[int]] = {}
         self._index = RecordIndex()
         self._targets: dict[str, dict[bytes, Target]] = {}
         self._contents: dict[bytes, bytes | None] = {}
@@ -142,6 +144,8 @@ class ChartPreview:
 
     def _extend(self, fingerprints: Iterable[RecordFingerprint]) -> None:
         for fingerprint in fingerprints:
+            for key in keys_of(fingerprint):
+                self._positions_by_key.setdefault(key, []).append(len(self._fingerprints))
             self._fingerprints.append(fingerprint)
             self._birth_date = fingerprint.birth_date or self._birth_date
             self._index.add(fingerprint)
@@ -188,7 +192,7 @@ class ChartPreview:
     def _compare(
         self, bundle: Bundle, prepared: Prepared, items: Sequence[Item], seed: bytes
     ) -> DeduplicationResult:
-        """Compare a run with the chart. Like the import, this needs no index for plainly new resources."""
+        """Compare a run with the chart. Like the import, this needs the whole index only in rare cases."""
 
         def compare_with(index: RecordIndex) -> DeduplicationResult:
             deduplicator = RecordDeduplicator(self._fingerprinter, index, seed, self._contents)
@@ -200,7 +204,21 @@ class ChartPreview:
             changes = compare_with(RecordIndex())
             if are_independent(changes, prepared) and not any(map(self._may_have, changes.fingerprints)):
                 return changes
+        if (
+            have_senders_keys(bundle.entries, deletions := deletions_of(items))
+            and (related_changes := RelatedRecords(self._rows_with).compare(compare_with, deletions))
+            is not None
+        ):
+            return related_changes
         return compare_with(RecordIndex(self._fingerprints))
+
+    def _rows_with(
+        self, keys: Collection[bytes], skipped_positions: Collection[int]
+    ) -> dict[int, list[RecordFingerprint]]:
+        positions = {position for key in keys for position in self._positions_by_key.get(key, ())}
+        return {
+            position: [self._fingerprints[position]] for position in positions.difference(skipped_positions)
+        }
 
     def _may_have(self, fingerprint: RecordFingerprint) -> bool:
         is_named = (

@@ -128,7 +128,7 @@ async def test_routine_results_wait_only_for_a_while(opened, monkeypatch, reason
 async def test_a_critical_result_gives_its_notices_as_soon_as_without_gathering(opened):
     async with opened(records=False) as hospital:
         with hospital.database.write() as transaction:
-            for priority, due_ms in ((queued_patients.ROUTINE, 4_500), (queued_patients.CRITICAL, 1_500)):
+            for priority, due_ms in ((queued_patients.ROUTINE, 15_000), (queued_patients.CRITICAL, 1_500)):
                 queued_patients.note_accepted(transaction, [(bytes(16), priority)], 0)
                 assert transaction.execute(queued_patients.PATIENTS.select()).one().due_ms == due_ms
 
