@@ -38,6 +38,7 @@ OTHER_QUESTIONS = {
         "client/operations/charts/access.py",
         "client/operations/charts/parts.py",
         "client/private_data.py",
+        "client/rpc/own_writes.py",
         "gateway/connector/submission.py",
         "gateway/oversight/access_indexer.py",
         "ingest/repair/originals.py",

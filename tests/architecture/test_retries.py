@@ -33,8 +33,8 @@ EXCEPTIONS = {
         "node/services/private_data/service.py:_check_when_referenced",
         "testkit/simulation/approvals.py:resume_after_approvals",
     ),
-    "The loop repeats no operation. It extends a pause while more work arrives.": (
-        "ingest/queue/pipeline.py:_collect",
+    "The loop repeats no operation. It ends a pause early if urgent work arrives.": (
+        "ingest/queue/pipeline.py:_sleep_unless_urgent",
     ),
     "The loop divides one simulated pause into strides.": ("testkit/simulation/loop.py:hurry",),
     "The attempts overlap, because a slow node is raced against the next one.": (

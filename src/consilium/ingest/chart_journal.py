@@ -98,10 +98,9 @@ class ChartJournal:
         """Synchronise the journal with the chart, apply pending version replacements, and return how many were
         applied. A queued write continues from the cursor in the chart's summary instead of checking every record.
         """
-        state = self._states_read_ahead.pop(patient, None)
-        has_unfinished_work, summary, reports_death = state or await self.database.read_grouped(
-            self._read_state, patient
-        )
+        if (state := self._states_read_ahead.pop(patient, None)) is None:
+            state = await self.database.read_grouped(self._read_state, patient)
+        has_unfinished_work, summary, reports_death = state
         if has_unfinished_work:
             await self.settle(patient)
         stored_cursor = Cursor.parse(summary.reconciled) if summary and summary.reconciled else None

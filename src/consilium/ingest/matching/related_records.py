@@ -58,8 +58,16 @@ def sought_keys(
         version = deletion.version or UNVERSIONED
         yield from (fingerprinter.mark("key", key) for key in (version.series, version.alias))
         yield fingerprinter.mark("group", version.group)
-    for version in (change.version or UNVERSIONED for change in (*arrivals, *deletions)):
-        groups = (*version.replaces, *version.lists, version.parent, *(new.group for new in version.statuses))
+    for version in (
+        *(arrival.version for arrival in arrivals),
+        *(deletion.version or UNVERSIONED for deletion in deletions),
+    ):
+        groups = (
+            *version.replaces,
+            *version.lists,
+            version.parent,
+            *(change.group for change in version.statuses),
+        )
         yield from (fingerprinter.mark("group", group) for group in groups)
 
 
