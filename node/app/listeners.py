@@ -202,6 +202,7 @@ def _build_service(
         employer=employer,
         release_check=release_check,
         restrictions=services.restrictions,
+        erasure_backlog=services.erasure_backlog,
         check_copies=institution.private_data_repair.request_check,
         part2_programmes=[
             wallet.identity if programme == "institution" else bytes.fromhex(programme)

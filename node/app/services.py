@@ -38,6 +38,7 @@ from consilium.node.portal.signed_entries import SignedEntries
 from consilium.node.services.event_history import EventHistory
 from consilium.node.services.proxy.forwarding import InstitutionCalls
 from consilium.node.services.restrictions.service import PendingRestrictions
+from consilium.node.stores.erasure_backlog import ErasureBacklog
 from consilium.node.stores.housekeeping import Housekeeper
 from consilium.node.witnessing.publisher import Publisher
 from consilium.runtime.jobs import BackgroundJob, Service
@@ -169,6 +170,7 @@ class Services:
             kernel.submissions.is_pending = self.restrictions.is_pending
         self.expiry = ExpiryWatch(current_config, store, validators, institution_id)
         self.licences = LicenceWatch(store, validators, members.all_names)
+        self.erasure_backlog = ErasureBacklog(store)
         self.checkpoints = Publisher(config, store, resources.clock)
         self.signed_entries = SignedEntries(
             resources.key, store, kernel.peers, lambda: kernel.waiters.next_block
@@ -201,6 +203,7 @@ class Services:
             *(job for job in optional_jobs if job is not None),
             *self.expiry.jobs(),
             self.licences.job(),
+            self.erasure_backlog.job(),
             Service("checker", kernel.checker.run),
             Service("rule watch", kernel.rule_watch.run),
             self.invitations.job(),

@@ -31,6 +31,7 @@ from consilium.node.services.private_data.api import PrivateDataApi
 from consilium.node.services.proxy.api import CallForwarder
 from consilium.node.services.relay.api import RelayApi
 from consilium.node.services.signaling.api import SignalingApi
+from consilium.node.stores.erasure_backlog import ErasureBacklog
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 
@@ -73,6 +74,11 @@ class NodeApi(Protocol):
     @property
     def chain(self) -> ChainView:
         """The decoded view of the chain."""
+        ...
+
+    @property
+    def erasure_backlog(self) -> ErasureBacklog:
+        """The erasure requests that may still be pending."""
         ...
 
     @property

@@ -195,6 +195,10 @@ async def institution_ids(context: Context, params: Empty) -> Any:
     return [institution.hex() for institution in await context.api.institutions()]
 
 
+async def erasure_backlog(context: Context, params: Empty) -> Any:
+    return context.api.erasure_backlog.current
+
+
 async def packed_events(context: Context, params: EventsParams) -> Any:
     subject = None if params.subject is None else bytes(params.subject)
     page = await context.api.events(cursor_of(params.after), params.limit, _kinds(params.kinds), subject)
@@ -396,6 +400,7 @@ _ROWS: Final = (
     ),
     Method("receipt.extend", "Extend a receipt to a later header.", ExtendParams, extend),
     Method("institutions.list", "List the ids of all institutions.", Empty, institution_ids),
+    Method("erasures.backlog", "List the erasures that may still be pending.", Empty, erasure_backlog),
     Method("events.list", "List the events of committed blocks after a cursor.", EventsParams, events),
     Method("events.packed", "List events like events.list, in MessagePack.", EventsParams, packed_events),
     Method(

@@ -245,6 +245,7 @@ _METHODS_BY_RESULT: Final[Mapping[Any, tuple[str, ...]]] = {
     values.DigestsResult: ("vault.put",),
     values.DocumentsResult: ("documents.list",),
     values.EnvelopeValue: ("vault.get",),
+    values.ErasureBacklogResult: ("erasures.backlog",),
     values.EventsResult: ("events.list",),
     values.GenesisValue: ("node.genesis",),
     values.NewestResult: ("node.newest",),

@@ -54,6 +54,7 @@ from consilium.node.services.signaling.api import SignalingApi
 from consilium.node.services.staff_access.custodian import ReleaseCheck
 from consilium.node.services.staff_access.employer import Employer
 from consilium.node.services.staff_directory.service import StaffDirectory
+from consilium.node.stores.erasure_backlog import ErasureBacklog
 from consilium.node.stores.event_search import Query, find_events
 from consilium.node.stores.exposed_patients import exposed_page
 from consilium.node.stores.institutions import institutions_in
@@ -105,6 +106,7 @@ class Service:
         employer: Employer | None = None,
         release_check: ReleaseCheck | None = None,
         restrictions: PendingRestrictions | None = None,
+        erasure_backlog: ErasureBacklog | None = None,
         check_copies: Callable[[], None] = lambda: None,
         part2_programmes: Sequence[bytes] = (),
     ) -> None:
@@ -142,6 +144,7 @@ class Service:
         self.check_copies = check_copies
         self._registration_calls = Bulkhead("gateway registrations", "rpc.busy")
         self.chain = ChainView(genesis, store, status)
+        self.erasure_backlog = erasure_backlog or ErasureBacklog(store)
         self._receipts = ReceiptBuilder(store, genesis)
 
     @property

@@ -419,7 +419,7 @@ class Samples:
         without_parameters = """
             node.tip
             rpc.discover node.status node.history node.genesis institutions.list staff.unassigned emergency.alarms
-            patients.key gateway.clients gateway.staff staff.programmes chain.peers chain.mempool
+            patients.key gateway.clients gateway.staff staff.programmes chain.peers chain.mempool erasures.backlog
         """
         calls = {method: {} for method in without_parameters.split()} | {
             "node.newest": {"nonce": "00" * 16},

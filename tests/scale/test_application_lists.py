@@ -21,6 +21,8 @@ from consilium.client.operations.charts import erasure
 from consilium.contracts.api import DAY_MS, GENERAL
 from consilium.database import versions
 from consilium.database.schema import COUNTERS, STORES
+from consilium.node.rpc.methods import METHODS
+from consilium.node.stores import erasure_backlog
 from consilium.testkit.memory.network import empty_network
 from tests.scale.query_steps import add_rows, count_steps, on_sqlite
 from tests.support.databases import database as database, database_url as database_url
@@ -275,3 +277,47 @@ async def test_a_session_reads_each_erasure_request_once(monkeypatch):
             await erasure.contest(session, verdict.erasure)
             await care.tick()
         assert (await erasure.pending(session), session.erasure_backlog.ids) == ({}, {})
+
+
+async def test_a_new_session_reads_only_the_requests_after_the_nodes_backlog(monkeypatch):
+    monkeypatch.setattr(erasure_backlog, "REQUESTS_PER_ROUND_MAX", 2)
+    async with empty_network() as care:
+        await care.admit_petra()
+        imported = await care.import_notes(1)
+        backlog, events, events_of = care.service.erasure_backlog, [], erasure.events_of
+
+        async def request():
+            verdict, _ = await erasure.request(
+                care.north, "recorded-in-error", patient=care.petra.identity, record_ids=imported.records
+            )
+            await care.tick()
+            return verdict.erasure
+
+        async def record_events(*arguments):
+            async for event in events_of(*arguments):
+                events.append(event)
+                yield event
+
+        async def first_result():
+            events.clear()
+            return list(await erasure.pending(care.session(care.petra))), len(events)
+
+        erasure_ids = [await request() for _ in range(5)]
+        for erasure_id in erasure_ids[1:4]:
+            await erasure.contest(care.patient, erasure_id)
+        await care.tick()
+        monkeypatch.setattr(erasure, "events_of", record_events)
+        pending_ids = erasure_ids[::4]
+        for unread_count in (5, 3, 1):
+            assert await first_result() == (pending_ids, unread_count)
+            assert (await backlog.update() is None) == (unread_count == 1)
+        assert backlog.current.erasures == pending_ids
+
+        await erasure.contest(care.patient, pending_ids[0])
+        pending_ids = [pending_ids[1], await request()]
+        assert await first_result() == (pending_ids, 1)
+        monkeypatch.setattr(erasure_backlog, "PENDING_MAX", 2)
+        await backlog.update()  # The full backlog only drops the contested request.
+        assert (await first_result(), len(backlog.current.erasures)) == ((pending_ids, 1), 1)
+        monkeypatch.delitem(METHODS, "erasures.backlog")  # An earlier release's node lacks the method.
+        assert await first_result() == (pending_ids, 6)

@@ -280,6 +280,13 @@ class SubscribeResult(msgspec.Struct, frozen=True):
     after: CursorText
 
 
+class ErasureBacklogResult(msgspec.Struct, frozen=True):
+    """The erasures that were requested up to `position` and may still be pending, oldest first."""
+
+    position: CursorText
+    erasures: list[Hex16]
+
+
 class EventNotice(msgspec.Struct, frozen=True):
     """Parameters of the notification `events.event`."""
 

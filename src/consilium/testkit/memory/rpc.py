@@ -29,6 +29,7 @@ CATCH_UP_S = 20.0
 GENERIC_METHODS = (
     "acts.carry",
     "disclosures.log",
+    "erasures.backlog",
     "institutions.ask",
     "letters.fetch",
     "letters.leave",

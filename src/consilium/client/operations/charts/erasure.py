@@ -34,7 +34,8 @@ from consilium.client.operations.records.erasure_certificate import (
     encode_certificate,
     recipients_of,
 )
-from consilium.client.rpc import Committed
+from consilium.client.rpc import BEFORE_ALL, Committed, Cursor
+from consilium.client.rpc.values import ErasureBacklogResult
 from consilium.client.session import Session, new_id, require_at_most
 from consilium.contracts.custody import erasure_restoration, guardian_erasure
 from consilium.contracts.erasure import erasure_types, retention, retention_rules
@@ -285,6 +286,8 @@ async def pending(session: Session) -> dict[bytes, erasure_types.Erasure]:
     """
     actor, now_ms = session.identity, await session.tip_ms()
     backlog = session.erasure_backlog
+    if backlog.position == BEFORE_ALL:
+        await _start_from_node_backlog(session)
     async for event_entry in events_of(session.rpc, (erasure_types.REQUESTED.name,), None, backlog.position):
         requested = codec.decode_trusted(event_entry.event.data, erasure_types.ErasureAsked)
         if requested.outcome == "pending":
@@ -300,8 +303,9 @@ async def pending(session: Session) -> dict[bytes, erasure_types.Erasure]:
         )
 
     pending_erasures = {}
-    for erasure_id in list(backlog.ids):
-        stored_erasure = await session.state(erasure_types.ERASURES, erasure_id)
+    erasure_ids = list(backlog.ids)
+    stored_erasures = await session.states(erasure_types.ERASURES, erasure_ids) if erasure_ids else []
+    for erasure_id, stored_erasure in zip(erasure_ids, stored_erasures, strict=True):
         if stored_erasure is None:  # The certified state may not include the newest request yet.
             continue
         if stored_erasure.outcome != "pending":
@@ -309,6 +313,18 @@ async def pending(session: Session) -> dict[bytes, erasure_types.Erasure]:
         elif await CertifiedState(session.rpc).judge(partial(concerns_actor, stored_erasure)):
             pending_erasures[erasure_id] = stored_erasure
     return pending_erasures
+
+
+async def _start_from_node_backlog(session: Session) -> None:
+    """Skip the requests that the node knows to be settled. A portal or an earlier release's node does not tell."""
+    try:
+        node_backlog = await session.rpc.ask("erasures.backlog", {}, ErasureBacklogResult)
+    except Refused as refusal:
+        if refusal.code not in ("rpc.unknown_method", "rpc.unauthorised"):
+            raise
+        return
+    session.erasure_backlog.ids.update(dict.fromkeys(map(bytes, node_backlog.erasures)))
+    session.erasure_backlog.position = Cursor.parse(node_backlog.position)
 
 
 async def contest(session: Session, erasure: bytes) -> Committed:
