@@ -12,7 +12,7 @@ import sqlalchemy as sa
 
 from consilium.appkit import PrivacyHooks
 from consilium.applications.trials.database.schema import INVITATIONS, PEOPLE, RECIPIENTS
-from consilium.applications.trials.database.tables import LogTables, account_key
+from consilium.applications.trials.database.tables import LogTables, account_key, delete_ranks
 from consilium.applications.trials.database.values import Person
 from consilium.database import DatabaseTransaction
 
@@ -20,6 +20,7 @@ from consilium.database import DatabaseTransaction
 def erase(transaction: DatabaseTransaction, patient: bytes) -> None:
     """Delete the name and the link of each participant who is this patient. Their entries stay in the audit trail."""
     for row in _participations(transaction, patient):
+        delete_ranks(transaction, row.patient)
         transaction.execute(PEOPLE.delete().where(PEOPLE.c.patient == row.patient))
         transaction.retire_key(row.patient)
 

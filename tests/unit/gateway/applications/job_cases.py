@@ -42,6 +42,7 @@ WITHOUT_ITEMS = {
     "prescription.corrections": "It uses `Follower`, whose own tests cover its failures.",
     "prescription.sweep": "It deletes expired drafts in one transaction.",
     "recovery.expire": "It deletes expired invitations in one transaction.",
+    "trials.ranks": "It only computes a cache, and the worklist says when it is cut.",
     "vaccination.revocations": "It uses `BatchWork`, and `test_revocation.py` covers its failures.",
 }
 """The jobs that list no items, each with the reason."""

@@ -32,6 +32,8 @@ from consilium.applications.trials.model.eligibility import Criteria
 from consilium.applications.trials.model.participant_key import ParticipantKey
 from consilium.applications.trials.model.private_data import ReachText, unseal
 from consilium.client import (
+    Cursor,
+    EventAt,
     Session,
     Wallet,
     boxes,
@@ -154,13 +156,50 @@ async def volunteers(session: Session, trial: bytes) -> list[Volunteer]:
 
 
 async def answer_ids_by_trial(session: Session) -> dict[bytes, list[bytes]]:
-    """Return the ids of the patients who have ever addressed an answer to the session's institution."""
-    start_position = await first_position(session.rpc)
+    """Return the ids of the patients who have addressed an unexpired answer to the session's institution."""
+    position = await _position_after_expired(session)
+    answers = events_of(session.rpc, (recruitment.ANSWERED.name,), session.identity, position)
+    return _ids_by_trial([answer async for answer in answers])
+
+
+async def first_answer_ids(session: Session, limit: int) -> tuple[dict[bytes, list[bytes]], bool]:
+    """Act as `answer_ids_by_trial` for the oldest `limit` answers, and also return whether there are more."""
+    answers = await _answers_after(session, await _position_after_expired(session), limit + 1)
+    return _ids_by_trial(answers[:limit]), len(answers) > limit
+
+
+def _ids_by_trial(answers: list[EventAt]) -> dict[bytes, list[bytes]]:
     ids_by_trial: dict[bytes, dict[bytes, None]] = {}
-    async for entry in events_of(session.rpc, (recruitment.ANSWERED.name,), session.identity, start_position):
-        volunteer_id, trial_id = entry.event.subjects[:2]
+    for answer in answers:
+        volunteer_id, trial_id = answer.event.subjects[:2]
         ids_by_trial.setdefault(trial_id, {})[volunteer_id] = None
     return {trial_id: list(volunteer_ids) for trial_id, volunteer_ids in ids_by_trial.items()}
+
+
+async def _answers_after(session: Session, position: Cursor, limit: int) -> list[EventAt]:
+    return await session.rpc.events(position, limit, (recruitment.ANSWERED.name,), session.identity)
+
+
+async def _position_after_expired(session: Session) -> Cursor:
+    """Find the position after the institution's expired answers, with a binary search over the chain's heights."""
+    start_position, oldest_ms = (
+        await first_position(session.rpc),
+        await session.tip_ms() - recruitment.ANSWERED_MS,
+    )
+
+    async def precedes_expired(position: Cursor) -> bool:
+        return any(answer.event.time_ms < oldest_ms for answer in await _answers_after(session, position, 1))
+
+    if not await precedes_expired(start_position):
+        return start_position
+    low_height, high_height = start_position.height, await session.rpc.certified_height() + 1
+    while high_height - low_height > 1:
+        height = (low_height + high_height) // 2
+        if await precedes_expired(Cursor(height, -1)):
+            low_height = height
+        else:
+            high_height = height
+    return Cursor(high_height, -1)
 
 
 async def volunteers_among(session: Session, volunteer_ids: list[bytes]) -> list[Volunteer]:

@@ -54,6 +54,23 @@ INVITATIONS: Final = _table(
 )
 RECIPIENTS: Final = _table("recipients", patient_column(primary_key=True), retainable=False)
 """The recipients of the invitation that has the same number."""
+RANKS: Final = SCHEMA.table(
+    "ranks",
+    sa.Column("log", sa.LargeBinary, primary_key=True),
+    sa.Column("number", sa.BigInteger, primary_key=True),
+    sa.Column("rank", sa.BigInteger, nullable=False, server_default="0"),
+    sa.Column("ranked_ms", sa.BigInteger, nullable=False, server_default="0"),
+    sa.Index("ix_trials_ranks_rank", "log", "rank", "number"),
+    sa.Index("ix_trials_ranks_ranked", "log", "ranked_ms", "number"),
+    cache="A restore lists the participants again, and a job ranks them.",
+    unowned=Unowned(
+        "A row holds only a position in the worklist.", until="the participant's name is deleted"
+    ),
+)
+"""The urgency of each participant, under the number of their latest row in PEOPLE. A lower rank is more urgent.
+
+The ranks only decide who is in a worklist that cannot show everybody. A new participant has the rank 0.
+"""
 
 
 @SCHEMA.migration
@@ -61,3 +78,19 @@ def _index_entries_by_participant(operations: Operations, transaction: DatabaseT
     operations.add_column(ENTRIES.name, sa.Column("participant", sa.LargeBinary))
     import_module(f"{__package__}.tables").fill_entry_participants(transaction)
     transaction.rebuild_indexes(ENTRIES, "participant")
+
+
+@SCHEMA.migration
+def _add_ranks(operations: Operations, transaction: DatabaseTransaction) -> None:
+    RANKS.create(transaction.connection, checkfirst=True)
+    _reset_ranks(transaction, False)
+
+
+@SCHEMA.after_restore
+def _reset_ranks(transaction: DatabaseTransaction, was_replayed: bool) -> list[str]:
+    latest_rows = sa.select(PEOPLE.c.log, sa.func.max(PEOPLE.c.number)).group_by(
+        PEOPLE.c.log, PEOPLE.c.patient
+    )
+    transaction.connection.execute(RANKS.delete())
+    transaction.connection.execute(RANKS.insert().from_select(["log", "number"], latest_rows))
+    return []

@@ -23,6 +23,7 @@ from consilium.applications.trials.database.values import (
     Asked as Asked,
     Batch as Batch,
     Person as Person,
+    default_path,
 )
 from consilium.applications.trials.errors import BAD_BOOK
 from consilium.applications.trials.model import audit_trail
@@ -35,9 +36,12 @@ if TYPE_CHECKING:  # Commands without a database also import this module, and mu
 
 SCHEMA_MODULE: Final = "consilium.applications.trials.database.schema"
 LOCK_TIMEOUT_S: Final = 5.0
+INVITEES_MAX: Final = 5_000
 
-LogPart: TypeAlias = Literal["invitations", "participants"] | bytes
-"""All invitations, all participants with their entries, or the one participant who has this id."""
+LogPart: TypeAlias = Literal["invitations"] | list[int] | bytes
+"""The invitations of the latest INVITEES_MAX recipients, the participants whose rows have these numbers, or the one
+participant who has this id. Participants come with their entries.
+"""
 
 
 class SiteLog:
@@ -62,6 +66,10 @@ class SiteLog:
         self.current_entries: Final[dict[tuple[bytes, str], Entry]] = {}
         self.batches: Final[dict[int, Batch]] = {}
         self.invitations: Final[list[Asked]] = []
+        self.participants_by_row: Final[dict[int, bytes]] = {}
+        """In a snapshot of some rows, the id of each row's participant."""
+        self.lacks_invitees = False
+        """Whether a snapshot of the invitations has left out earlier recipients."""
         self.may_lack_batches = False
         """Whether a restore has lost a batch of one of this database's logs."""
         self._people_by_name: Final[dict[str, Person]] = {}
@@ -73,7 +81,7 @@ class SiteLog:
     @classmethod
     def of_trial(cls, database: Database, trial_id: bytes) -> SiteLog:
         """Return a trial's default log in the institution's open database. The commands use the same log."""
-        return cls(Path(FOLDER, f"{trial_id.hex()}{SUFFIX}"), database)
+        return cls(default_path(trial_id), database)
 
     @classmethod
     async def snapshot(cls, database: Database, trial_id: bytes, part: LogPart) -> SiteLog:
@@ -182,14 +190,21 @@ class SiteLog:
         with database.read() as transaction:
             tables = LogTables(transaction, self._key)
             if part == "invitations":
-                self.invitations.extend(tables.invitations())
+                invitations, self.lacks_invitees = tables.latest_invitations(INVITEES_MAX)
+                self.invitations.extend(invitations)
             else:
                 self.invitations.extend(filter(None, [tables.last_invitation()]))
-                for person in (
-                    filter(None, [tables.person(part)]) if isinstance(part, bytes) else tables.people()
-                ):
+                if isinstance(part, bytes):
+                    people, entries = list(filter(None, [tables.person(part)])), tables.entries_of(part)
+                else:
+                    people_by_row, entries = tables.people_with_entries(part)
+                    people = list(people_by_row.values())
+                    self.participants_by_row.update(
+                        {row: person.participant for row, person in people_by_row.items()}
+                    )
+                for person in people:
                     self._index_person(person)
-                for entry in tables.entries_of(part) if isinstance(part, bytes) else tables.entries():
+                for entry in entries:
                     self._index_entry(entry)
             self.entry_count = tables.entry_count()
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import TypeVar
+from typing import Final, TypeVar
 
 import sqlalchemy as sa
 
@@ -15,6 +15,7 @@ from consilium.applications.trials.database.schema import (
     ENTRIES,
     INVITATIONS,
     PEOPLE,
+    RANKS,
     RECIPIENTS,
     SCHEMA,
 )
@@ -22,6 +23,8 @@ from consilium.applications.trials.database.values import FOLDER, Asked, Batch, 
 from consilium.applications.trials.errors import BAD_BOOK
 from consilium.applications.trials.model.private_data import Entry
 from consilium.database import Database, DatabaseTransaction, PatientRef
+
+PEOPLE_PER_QUERY: Final = 500
 
 _T = TypeVar("_T")
 
@@ -48,6 +51,16 @@ def fill_entry_participants(transaction: DatabaseTransaction) -> None:
             for row, participant_id in zip(page, participant_ids, strict=True)
         ]
         transaction.upsert(ENTRIES, rows)
+
+
+def delete_ranks(
+    transaction: DatabaseTransaction, participant_ref: PatientRef, log_id: bytes | None = None
+) -> None:
+    """Delete a participant's rank in one log, or else in all logs."""
+    query = sa.select(PEOPLE.c.log, PEOPLE.c.number).where(PEOPLE.c.patient == participant_ref)
+    for row in transaction.execute(query).all():
+        if log_id in (None, row.log):
+            transaction.execute(RANKS.delete().where(RANKS.c.log == row.log, RANKS.c.number == row.number))
 
 
 def _participant_key(database: Database, participant_id: bytes) -> bytes:
@@ -81,7 +94,9 @@ class LogTables:
         )
         self._transaction.execute(unlink_statement.values(account=None))
         account = person.patient and account_key(self._database, person.patient)
+        delete_ranks(self._transaction, patient_ref, self._log_id)
         self._transaction.insert(PEOPLE, {**self._row(number, person, patient_ref), "account": account})
+        self._transaction.upsert(RANKS, {"log": self._log_id, "number": number, "rank": 0, "ranked_ms": 0})
 
     def add_entry(self, entry: Entry) -> None:
         """Append an entry. Raises Refused `trials.bad_book` if its number is taken."""
@@ -133,14 +148,31 @@ class LogTables:
         latest_row = max(rows, key=lambda row: row.number, default=None)
         return None if latest_row is None else self._transaction.unpack(latest_row.value, Person)
 
-    def entries_of(self, participant_id: bytes) -> list[Entry]:
-        """Return one participant's entries in order."""
-        participant_key = _participant_key(self._database, participant_id)
-        query = sa.select(ENTRIES.c.value).where(
-            ENTRIES.c.log == self._log_id, ENTRIES.c.participant == participant_key
+    def people_with_entries(self, numbers: Sequence[int]) -> tuple[dict[int, Person], list[Entry]]:
+        """Return the participants whose rows have these numbers, by number, and their entries."""
+        people, entries = dict[int, Person](), list[Entry]()
+        for start in range(0, len(numbers), PEOPLE_PER_QUERY):
+            is_chosen = PEOPLE.c.number.in_(numbers[start : start + PEOPLE_PER_QUERY])
+            rows = self._transaction.execute(
+                PEOPLE.select().where(PEOPLE.c.log == self._log_id, is_chosen)
+            ).all()
+            self._transaction.load_keys([row.patient for row in rows])
+            page = {row.number: self._transaction.unpack(row.value, Person) for row in rows}
+            people |= page
+            entries += self.entries_of(*(person.participant for person in page.values()))
+        return people, entries
+
+    def entries_of(self, *participant_ids: bytes) -> list[Entry]:
+        """Return some participants' entries in order."""
+        participant_keys = [
+            _participant_key(self._database, participant_id) for participant_id in participant_ids
+        ]
+        query = sa.select(ENTRIES.c.number, ENTRIES.c.value).where(
+            ENTRIES.c.log == self._log_id, ENTRIES.c.participant.in_(participant_keys)
         )
-        rows = self._transaction.execute(query.order_by(ENTRIES.c.number)).all()
-        return [self._transaction.unpack(row.value, Entry) for row in rows]
+        # In this order, SQLite reads the participants' index instead of the whole log.
+        rows = self._transaction.execute(query.order_by(ENTRIES.c.participant, ENTRIES.c.number)).all()
+        return [self._transaction.unpack(row.value, Entry) for row in sorted(rows)]
 
     def last_invitation(self) -> Asked | None:
         """Return the latest invitation without its recipients."""
@@ -161,20 +193,47 @@ class LogTables:
 
     def invitations(self) -> list[Asked]:
         """Return the invitations in order, without the recipients who have been erased."""
+        return self._invitations(self._values(RECIPIENTS, tuple[int, bytes]))
+
+    def latest_invitations(self, recipients_max: int) -> tuple[list[Asked], bool]:
+        """Return the invitations of the latest recipients in order, and whether there are more recipients."""
+        query = (
+            RECIPIENTS.select().where(RECIPIENTS.c.log == self._log_id).order_by(RECIPIENTS.c.number.desc())
+        )
+        rows = self._transaction.execute(query.limit(recipients_max + 1)).all()
+        if not rows:
+            return list(filter(None, [self.last_invitation()])), False
+        latest_rows, recipients = rows[:recipients_max], []
+        for start in range(0, len(latest_rows), PEOPLE_PER_QUERY):
+            page = latest_rows[start : start + PEOPLE_PER_QUERY]
+            self._transaction.load_keys([row.patient for row in page])
+            recipients += [
+                (row.number, self._transaction.unpack(row.value, tuple[int, bytes])) for row in page
+            ]
+        invitations = self._invitations(recipients, INVITATIONS.c.number >= latest_rows[-1].number)
+        return invitations, len(rows) > recipients_max
+
+    def _invitations(
+        self,
+        numbered_recipients: Iterable[tuple[int, tuple[int, bytes]]],
+        *conditions: sa.ColumnElement[bool],
+    ) -> list[Asked]:
         recipients = defaultdict(list)
-        for number, recipient in self._values(RECIPIENTS, tuple[int, bytes]):
+        for number, recipient in numbered_recipients:
             recipients[number].append(recipient)
         return [
             Asked(*fields, [patient for _, patient in sorted(recipients[number])])
-            for number, fields in self._values(INVITATIONS, tuple[bytes, bytes, bytes])
+            for number, fields in self._values(INVITATIONS, tuple[bytes, bytes, bytes], *conditions)
         ]
 
     def _row(self, number: int, value: object, patient: PatientRef | None = None) -> dict[str, object]:
         row = {"log": self._log_id, "number": number, "value": self._transaction.pack(patient, value)}
         return row if patient is None else {**row, "patient": patient}
 
-    def _values(self, table: sa.Table, value_type: type[_T]) -> Iterator[tuple[int, _T]]:
-        for page in self._transaction.pages(table, table.c.log == self._log_id):
+    def _values(
+        self, table: sa.Table, value_type: type[_T], *conditions: sa.ColumnElement[bool]
+    ) -> Iterator[tuple[int, _T]]:
+        for page in self._transaction.pages(table, table.c.log == self._log_id, *conditions):
             if "patient" in table.c:
                 self._transaction.load_keys([row.patient for row in page])
             yield from ((row.number, self._transaction.unpack(row.value, value_type)) for row in page)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Annotated, Final
 
 import msgspec
@@ -10,6 +11,11 @@ FOLDER: Final = "trials"
 SUFFIX: Final = ".book"
 """A trial's default log has the path `FOLDER/<trial's id>SUFFIX`, where an earlier release kept a file."""
 NAME_CHARS_MAX: Final = 200
+
+
+def default_path(trial_id: bytes) -> Path:
+    """Return the path of a trial's default log."""
+    return Path(FOLDER, f"{trial_id.hex()}{SUFFIX}")
 
 
 class Person(msgspec.Struct, frozen=True, kw_only=True):

@@ -6,7 +6,7 @@ import { titleOf, type Trial } from "./rows.ts";
 
 interface Volunteer { id: string; trial: string; contact: string | null; invited_by: string }
 interface Invited { trial: string; patient: string; answer_by: string }
-interface Recruitment { trials: Trial[]; volunteers: Volunteer[]; invited: Invited[] }
+interface Recruitment { trials: Trial[]; volunteers: Volunteer[]; invited: Invited[]; are_volunteers_truncated?: boolean; are_invited_truncated?: boolean }
 
 class RecruitmentPage extends WorkPage {
   protected readonly application = "trials";
@@ -23,6 +23,7 @@ class RecruitmentPage extends WorkPage {
     return html`<h2>${t("recruitment.volunteers")}</h2>
       ${worklist<Volunteer>({
         name: "volunteers", caption: t("recruitment.volunteers"), empty: t("recruitment.noVolunteers"), rows: volunteers, key: (row) => row.id,
+        isTruncated: this.#lists.are_volunteers_truncated ?? false,
         columns: [
           { label: t("recruitment.contact"), value: (row) => row.contact ?? t("recruitment.pending") },
           trial,
@@ -34,7 +35,7 @@ class RecruitmentPage extends WorkPage {
       <h2>${t("recruitment.invited")}</h2><p>${t("recruitment.invitedHint")}</p>
       ${worklist<Invited & { index: number }>({
         name: "invitations", caption: t("recruitment.invited"), empty: t("recruitment.noInvited"), sort: { column: 0 },
-        rows: invited.map((row, index) => ({ ...row, index })), key: (row) => row.index,
+        rows: invited.map((row, index) => ({ ...row, index })), key: (row) => row.index, isTruncated: this.#lists.are_invited_truncated ?? false,
         columns: [
           { label: t("recruitment.patient"), value: (row) => row.patient },
           trial,

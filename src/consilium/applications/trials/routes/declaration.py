@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from consilium.appkit import Context, Request, Role, Route, Routes
+from consilium.appkit import Context, Job, Request, Role, Route, Routes
 from consilium.applications.trials.routes import actions, worklist
 from consilium.applications.trials.routes.settings import Settings
 
@@ -28,6 +28,7 @@ ROUTES: Final = Routes(
     },
     roles={"coordinator": Role("Trial coordinator", ("read", "manage", "enter"))},
     settings=Settings,
+    jobs=(Job("ranks", worklist.RANK_INTERVAL_S, worklist.rank_participants),),
     statuses={
         "trials.unknown": 404,
         "trials.bad_book": 409,

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from datetime import date, tzinfo
-from typing import Final, Literal
+from typing import TYPE_CHECKING, Final, Literal
 from zoneinfo import ZoneInfo
 
 from msgspec import Struct
 
-from consilium.appkit import Context, Request, Response
+from consilium.appkit import Context, JobContext, Request, Response, lazy_module
 from consilium.applications.trials.client import queries, recruiting
 from consilium.applications.trials.contract import recruitment
 from consilium.applications.trials.contract.documents import in_force
@@ -22,7 +22,16 @@ from consilium.applications.trials.routes.settings import Study
 from consilium.formats import day_of, local_zone
 from consilium.ledger.api import Refused
 
+if TYPE_CHECKING:
+    from consilium.applications.trials.database import ranks
+else:
+    ranks = lazy_module("consilium.applications.trials.database.ranks")
+
 PARTICIPANTS_MAX: Final = 5_000
+ANSWERS_MAX: Final = 5_000
+RANK_INTERVAL_S: Final = 60.0
+RANKED_PER_ROUND_MAX: Final = 2_000
+LAST_RANK: Final = 2**62
 ID_BYTES: Final = 16
 
 
@@ -104,11 +113,16 @@ class InvitedRow(Struct, frozen=True):
 
 
 class Recruitment(Struct, frozen=True):
-    """The volunteers and the invited patients of the site's trials."""
+    """The volunteers and the invited patients of the site's trials.
+
+    A truncated list has the volunteers who have waited longest, or the patients who were invited last.
+    """
 
     trials: list[TrialRow]
     volunteers: list[VolunteerRow]
     invited: list[InvitedRow]
+    are_volunteers_truncated: bool
+    are_invited_truncated: bool
 
 
 class SiteTrial(Struct, frozen=True):
@@ -130,7 +144,7 @@ def id_in(request: Request) -> bytes:
     return bytes.fromhex(text)
 
 
-def zone_of(context: Context) -> tzinfo:
+def zone_of(context: JobContext) -> tzinfo:
     """Return the institution's time zone."""
     config = context.database.config
     return ZoneInfo(config.node.time_zone) if config and config.node.time_zone else local_zone()
@@ -161,34 +175,46 @@ async def require_visible(context: Context, log: SiteLog, participant_id: bytes)
 
 
 async def worklist(context: Context, request: Request) -> Response:
-    """List the participants of all trials of this site."""
-    trials, rows = await _site_trials(context, "participants"), []
+    """List the most urgent participants of all trials of this site."""
+    rows_by_trial, is_truncated = await context.database.run(
+        ranks.lowest, context.database, await _trial_ids(context), "rank", PARTICIPANTS_MAX
+    )
+    trials = [await _site_trial(context, trial_id, numbers) for trial_id, numbers in rows_by_trial.items()]
     accounts = {account for trial in trials for account in trial.log.accounts_of(trial.log.people)}
     visible_accounts = await context.visible(accounts, completely=True)
-    names = await context.names(visible_accounts)
+    names, rows = await context.names(visible_accounts), []
     for trial in trials:
         participant_ids = [
             participant_id
             for participant_id, person in trial.log.people.items()
             if person.patient is None or person.patient in visible_accounts
         ]
-        items_by_participant = defaultdict(set)
-        for participant_id, item in trial.log.current_entries:
-            items_by_participant[participant_id].add(item)
-        for participant_id, participant in zip(
-            participant_ids,
-            await queries.find_participants(context.session, participant_ids, is_for_site=True),
-            strict=True,
-        ):
-            if participant is not None:  # The log names a participant before the ledger has their consent.
-                rows.append(
-                    _participant_row(
-                        trial, participant_id, participant, items_by_participant[participant_id], names
-                    )[0]
-                )
-    rows.sort(key=_urgency)
-    body = Worklist([trial.row for trial in trials], rows[:PARTICIPANTS_MAX], len(rows) > PARTICIPANTS_MAX)
-    return Response(body, patients=sorted(visible_accounts))
+        rows += await _participant_rows(context, trial, participant_ids, names)
+    rows.sort(key=lambda row: (_rank_of(row), row.name))
+    return Response(
+        Worklist([trial.row for trial in trials], rows, is_truncated), patients=sorted(visible_accounts)
+    )
+
+
+async def rank_participants(context: JobContext) -> None:
+    """Compute the oldest ranks again. The job does nothing while the worklist has room for far more participants."""
+    database = context.database
+    if not await database.run(ranks.exceed, database, PARTICIPANTS_MAX * 9 // 10):
+        return
+    rows_by_trial, _ = await database.run(
+        ranks.lowest, database, await _trial_ids(context), "ranked_ms", RANKED_PER_ROUND_MAX
+    )
+    for trial_id, numbers in rows_by_trial.items():
+        if not numbers:
+            continue
+        trial = await _site_trial(context, trial_id, numbers)
+        rows = await _participant_rows(context, trial, list(trial.log.people), {})
+        ranks_by_id = {bytes.fromhex(row.id): _rank_of(row) for row in rows}
+        ranks_by_number = {
+            number: ranks_by_id.get(trial.log.participants_by_row.get(number, b""), LAST_RANK)
+            for number in numbers
+        }
+        await database.run(ranks.store, database, trial_id, ranks_by_number, context.session.clock_ms)
 
 
 async def detail(context: Context, request: Request) -> Response:
@@ -222,11 +248,12 @@ async def detail(context: Context, request: Request) -> Response:
 
 async def recruitment_lists(context: Context, request: Request) -> Response:
     """List the volunteers and the invited patients."""
-    trials, volunteers, invited_rows = await _site_trials(context, "invitations"), [], []
+    trials = [await _site_trial(context, trial_id, "invitations") for trial_id in await _trial_ids(context)]
+    volunteers, invited_rows = [], []
     names = await context.names(
         {patient for trial in trials for patient in recruiting.already_invited(trial.log)}
     )
-    answer_ids = await recruiting.answer_ids_by_trial(context.session)
+    answer_ids, has_more_answers = await recruiting.first_answer_ids(context.session, ANSWERS_MAX)
     for trial in trials:
         for volunteer in await recruiting.volunteers_among(
             context.session, answer_ids.get(trial.overview.id, [])
@@ -244,23 +271,21 @@ async def recruitment_lists(context: Context, request: Request) -> Response:
                     for patient in invitees
                     if patient in names
                 ]
-    return Response(
-        Recruitment([trial.row for trial in trials], volunteers, invited_rows), patients=sorted(names)
+    has_more_invitees = any(trial.log.lacks_invitees for trial in trials)
+    body = Recruitment(
+        [trial.row for trial in trials], volunteers, invited_rows, has_more_answers, has_more_invitees
     )
+    return Response(body, patients=sorted(names))
 
 
-async def _site_trials(context: Context, part: LogPart) -> list[SiteTrial]:
+async def _trial_ids(context: JobContext) -> list[bytes]:
     session = context.session
     # The event also names the sponsor, so it may be about another institution's admission.
     trial_ids = await queries.subjects(session, session.identity, ADMITTED.name, 0)
-    return [
-        await _site_trial(context, trial_id, part)
-        for trial_id in trial_ids
-        if await session.state(SITES, trial_id, session.identity)
-    ]
+    return [trial_id for trial_id in trial_ids if await session.state(SITES, trial_id, session.identity)]
 
 
-async def _site_trial(context: Context, trial_id: bytes, part: LogPart) -> SiteTrial:
+async def _site_trial(context: JobContext, trial_id: bytes, part: LogPart) -> SiteTrial:
     session, zone = context.session, zone_of(context)
     overview = await queries.look(session, trial_id)
     log = await SiteLog.snapshot(context.database, trial_id, part)
@@ -288,7 +313,7 @@ async def _site_trial(context: Context, trial_id: bytes, part: LogPart) -> SiteT
     return SiteTrial(row, overview, log, study_settings, now_ms, zone)
 
 
-async def _recruitment_title(context: Context, log: SiteLog) -> str:
+async def _recruitment_title(context: JobContext, log: SiteLog) -> str:
     """Return the title under which the site has invited patients. The ledger itself has no title for a trial."""
     try:
         return (
@@ -300,6 +325,20 @@ async def _recruitment_title(context: Context, log: SiteLog) -> str:
         if refusal.code in ("documents.withdrawn", "documents.unknown", recruitment.NO_CALL.code):
             return ""
         raise
+
+
+async def _participant_rows(
+    context: JobContext, trial: SiteTrial, participant_ids: list[bytes], names: dict[bytes, str]
+) -> list[ParticipantRow]:
+    items_by_participant = defaultdict(set)
+    for participant_id, item in trial.log.current_entries:
+        items_by_participant[participant_id].add(item)
+    participants = await queries.find_participants(context.session, participant_ids, is_for_site=True)
+    return [
+        _participant_row(trial, participant_id, participant, items_by_participant[participant_id], names)[0]
+        for participant_id, participant in zip(participant_ids, participants, strict=True)
+        if participant is not None  # The log names a participant before the ledger has their consent.
+    ]
 
 
 def _participant_row(
@@ -344,7 +383,10 @@ def _participant_row(
     return row, visits
 
 
-def _urgency(row: ParticipantRow) -> tuple[int, date, str]:
+def _rank_of(row: ParticipantRow) -> int:
+    """Return a number that orders overdue tasks, other tasks, participants without one, and withdrawn participants."""
     if row.task is None:
-        return 3 if row.status == "withdrawn" else 2, date.max, row.name
-    return 0 if row.task.is_overdue else 1, row.task.due or date.min, row.name
+        group, due_day = 3 if row.status == "withdrawn" else 2, date.max
+    else:
+        group, due_day = 0 if row.task.is_overdue else 1, row.task.due or date.min
+    return group * date.max.toordinal() + due_day.toordinal()
