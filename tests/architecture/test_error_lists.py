@@ -36,6 +36,7 @@ OTHER_QUESTIONS = {
         "cli/inspect/command.py",
         "client/custody/resharing.py",
         "client/operations/charts/access.py",
+        "client/operations/charts/erasure.py",
         "client/operations/charts/parts.py",
         "client/private_data.py",
         "client/rpc/own_writes.py",

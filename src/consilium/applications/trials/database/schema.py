@@ -91,6 +91,6 @@ def _reset_ranks(transaction: DatabaseTransaction, was_replayed: bool) -> list[s
     latest_rows = sa.select(PEOPLE.c.log, sa.func.max(PEOPLE.c.number)).group_by(
         PEOPLE.c.log, PEOPLE.c.patient
     )
-    transaction.connection.execute(RANKS.delete())
-    transaction.connection.execute(RANKS.insert().from_select(["log", "number"], latest_rows))
+    transaction.execute(RANKS.delete())
+    transaction.execute(RANKS.insert().from_select(["log", "number"], latest_rows))
     return []
