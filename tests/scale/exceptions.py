@@ -54,16 +54,8 @@ BELOW_THEIR_LIMIT: Final = {
 }
 """The operations that grow in the test although their code has a limit. The test does not prove those limits."""
 
-KNOWN_FAULTS: Final = {
-    "GET /apps/devices/devices": "It reads every device's assignments before it applies its limit.",
-    "GET /apps/trials/participants": "It reads every participant and entry, to sort by urgency before its limit.",
-    "GET /apps/trials/recruitment": "Besides its whole lists, it reads the site's expired and withdrawn answers.",
-    "job devices.gateway": "It checks all patients who are due in one round, and a day makes all of them due.",
-}
-"""The operations that grow and should not. Nothing justifies them: fix one, and delete its line.
-
-One more fault does not show in the test's data: a session's first `erasure.pending` reads every request.
-"""
+KNOWN_FAULTS: Final[dict[str, str]] = {}
+"""The operations that grow and should not. Nothing justifies them: fix one, and delete its line."""
 
 _WRITING_ROUTES: Final = """
         /cds-services/{hook}/feedback /smart/shift /staff/patients

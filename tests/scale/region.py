@@ -19,6 +19,7 @@ from consilium.appkit.demo_network import DemoPatient, DemoSite
 from consilium.appkit.policy.roles import CLINICIAN, PRIVACY_OFFICER, REVIEWER
 from consilium.applications.claims.demo import data as claims
 from consilium.applications.devices.demo import data as devices
+from consilium.applications.trials.demo import data as trials
 from consilium.applications.visit.demo import data as visits
 from consilium.cli.demo import doctor
 from consilium.cli.demo.roles import institutions, oversight, seeding
@@ -37,8 +38,11 @@ from consilium.testkit.synthetic.patients import RESOURCES_MIN
 
 BATCH_PATIENTS: Final = 9
 """The demo's `seed` functions expect this many patients."""
-SEEDED_ONCE: Final = ("agreements", "directory", "questions", "rewards", "supply")
-"""The applications whose sample data the added patients do not get. Only `rewards` has rows for each patient."""
+SEEDED_ONCE: Final = ("agreements", "directory", "questions", "rewards", "supply", "trials")
+"""The applications whose sample data the added patients do not get. Only `rewards` has rows for each patient.
+
+The added patients join the first trial instead of a new one, because the coordinator's pages list every trial.
+"""
 DAY_S: Final = 86_400
 YEAR_MS: Final = 365 * 86_400_000
 JOBS_S: Final = 2
@@ -99,7 +103,19 @@ class Region:
                     if name not in SEEDED_ONCE
                 )
             )
+            await self.join_trial(replace(self.demo, application="trials", patients=patients))
         await self.network.settle()
+
+    async def join_trial(self, demo: ApplicationView) -> None:
+        """Invite some of the patients to the demo's trial, and enrol others with a baseline value."""
+        (trial,) = (await demo.request(trials.ROLE, "GET", "/apps/trials/participants", None))["trials"]
+        await trials._recruit(demo, bytes.fromhex(trial["id"]))
+        for patient in demo.patients[:6]:
+            body = {"name": patient.account.hex(), "form": trial["form"]}
+            participant = await trials._post(demo, f"trials/{trial['id']}/participants", body)
+            await trials._post(demo, f"participants/{participant['id']}/enrolment", {})
+            values = {f"Baseline/{trials.ITEMS[0]}": "5"}
+            await trials._post(demo, f"participants/{participant['id']}/entries", {"values": values})
 
     async def share_and_read(self, patient: DemoPatient) -> None:
         """Let the patient consent, and read her chart at her own hospital and at another one."""
