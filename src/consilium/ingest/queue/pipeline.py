@@ -535,32 +535,33 @@ class IngestionPipeline:
         started_group = await self._database.write_grouped(self._start_group, patient, SMALL_BYTES)
         if started_group is None:
             return 0
-        group, group_id = started_group
+        group, group_id, parts = started_group
         self._started_parts += len(group.numbers)
         self._started_groups += 1
         if group.parts and group.id is None:
-            await self._record_group(
-                group, group_id, await self._database.read_grouped(self._decode_parts, group.parts)
-            )
+            await self._record_group(group, group_id, parts)
             return len(group.numbers)
         async with self._large_group_slots:
             if (started_group := await asyncio.to_thread(self._start_group, patient, None)) is not None:
-                group, group_id = started_group
+                group, group_id, _ = started_group
                 await self._record_group(
                     group, group_id, await asyncio.to_thread(self._decode_parts, group.parts)
                 )
         return len(group.numbers)
 
-    def _start_group(self, patient: PatientRef, bytes_max: int | None) -> tuple[Group, bytes] | None:
+    def _start_group(
+        self, patient: PatientRef, bytes_max: int | None
+    ) -> tuple[Group, bytes, list[Share]] | None:
         """Return a patient's next group of queued changes and the group's id. A new id is saved in the database unless
-        the group exceeds `bytes_max`.
+        the group exceeds `bytes_max`. A new group within that limit is also decoded, which saves a thread switch.
         """
         if (group := self._inbox.next_group(patient, bytes_max)) is None:
             return None
         group_id = group.id or secrets.token_bytes(BATCH_BYTES)
         if group.parts and group.id is None:
             self._inbox.assign_group(group.identity, group_id, group.numbers)
-        return group, group_id
+        is_small_and_new = bytes_max is not None and group.id is None
+        return group, group_id, self._decode_parts(group.parts) if is_small_and_new else []
 
     async def _record_group(self, group: Group, group_id: bytes, parts: Sequence[Share]) -> None:
         identity, part_numbers, is_retry = group.identity, group.numbers, group.id is not None
