@@ -11,10 +11,12 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from consilium.client.certified_state import judge_in_rounds
+from consilium.client.content_ids import listing_id
 from consilium.client.continuations import counterpart, next_chain, standings
 from consilium.client.events import events_of
 from consilium.client.operations.network.history import RecordLine, in_parts, without_parts
 from consilium.client.rpc import Cursor, RpcClient
+from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.records import records, tombstones
 from consilium.contracts.writing import corrections, writing
 from consilium.ingest.matching.fingerprints import RecordFingerprint
@@ -45,6 +47,26 @@ async def lines_of(rpc: RpcClient, patient: bytes, record_ids: Collection[bytes]
     if len(record_ids) > LISTED_RECORDS_MAX:
         return None
     lines = await judge_in_rounds(rpc.states, partial(_lines, patient, record_ids))
+    return None if lines is None else without_parts(lines)
+
+
+async def existing_lines_of(
+    rpc: RpcClient, patient: bytes, record_ids: Collection[bytes]
+) -> list[RecordLine] | None:
+    """Do what `lines_of` does, but leave out the ids that the state lacks, and find the records' listings."""
+
+    def existing_lines(state: StateReader) -> list[RecordLine] | None:
+        def exists(record_id: bytes) -> bool:
+            return len(record_id) == ID_BYTES and records.RECORDS.get(state, record_id) is not None
+
+        version_ids = [
+            version for record_id in filter(exists, record_ids) for version in _versions(state, record_id)
+        ]
+        return _lines(patient, [*version_ids, *filter(exists, map(listing_id, version_ids))], state)
+
+    if len(record_ids) > LISTED_RECORDS_MAX:
+        return None
+    lines = await judge_in_rounds(rpc.states, existing_lines)
     return None if lines is None else without_parts(lines)
 
 

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from consilium.client.certified_state import CertifiedState
+from consilium.client.certified_state import judge_in_rounds
 from consilium.client.discovery.permissions import general_compartment
 from consilium.client.session import Session
 from consilium.contracts.access import consent, treatment
@@ -105,11 +105,12 @@ class AccessWarnings:
         if not is_relevant:
             return None
         now_ms = max(now_ms, await self._institution.tip_ms())
-        ends_ms = await CertifiedState(self._institution.rpc).judge(
+        ends_ms = await judge_in_rounds(
+            self._institution.rpc.states,
             lambda state: {
                 access: _end_ms(state, access.clinician or own_id, access.account, now_ms)
                 for access in accesses
-            }
+            },
         )
         return AccessEnds(accounts, ends_ms)
 

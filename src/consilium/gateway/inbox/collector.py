@@ -14,6 +14,7 @@ from consilium.client.rpc import EventAt
 from consilium.client.session import Session
 from consilium.contracts.access import consent, treatment
 from consilium.contracts.people import choices, preferences
+from consilium.contracts.writing import corrections
 from consilium.database import Database, DatabaseTransaction, care_plans, following, inbox
 from consilium.database.jobs import Follower
 from consilium.gateway.gate.gate import Gate
@@ -84,7 +85,9 @@ class Collector:
 
         if not await self._database.query(is_relevant):
             return None
-        return inbox.Check(patient, f"{entry.cursor} {event.transaction.hex()}", event.time_ms, bundle_id)
+        name = f"{entry.cursor} {event.transaction.hex()}"
+        height = entry.cursor.height if bundle_id or event.kind == corrections.CORRECTED.name else 0
+        return inbox.Check(patient, name, event.time_ms, bundle_id, height=height)
 
 
 def _queue_checks(transaction: DatabaseTransaction, checks: Sequence[inbox.Check]) -> None:

@@ -50,11 +50,18 @@ def order_name_of(item: Item) -> str:
     return item.name.removeprefix(prefix).rsplit(" ", 2)[0] if item.name.startswith(prefix) else ""
 
 
+def named_order_ids(entries: Iterable[Entry]) -> Iterator[bytes]:
+    """Yield the ledger ids by which some records name orders."""
+    for link in (link for entry in entries for link in orders.order_links(entry.resource)):
+        reference = text(link.get("reference"))
+        if "ServiceRequest/" in reference and (order_id := orders.ledger_id_in(reference)):
+            yield order_id
+
+
 def named_orders(reading: Reading, entry: Entry) -> Iterator[RecordLine]:
     """Yield the orders in the chart that a result names by their ledger ids."""
-    for link in (link for result in reading.answering(entry) for link in orders.order_links(result.resource)):
-        reference = text(link.get("reference"))
-        if "ServiceRequest/" in reference and (line := reading.lines.get(orders.ledger_id_in(reference))):
+    for order_id in named_order_ids(reading.answering(entry)):
+        if line := reading.lines.get(order_id):
             yield line
 
 

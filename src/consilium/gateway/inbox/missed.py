@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from consilium.client.operations.network.history import RecordLine
 from consilium.database.inbox import Check
 from consilium.gateway.inbox.reader import Situation, audiences_of
 from consilium.gateway.inbox.reading import Reading
@@ -18,22 +19,55 @@ def missed_checks(
     situation: Situation, readings: Sequence[Reading], now_ms: int
 ) -> Iterator[tuple[Check, int]]:
     """Yield a check and its due time for each follower that has missed records in the last seven days."""
-    lines, readings_by_key = situation.lines, {reading.audience.key: reading for reading in readings}
+    readings_by_key = {reading.audience.key: reading for reading in readings}
     for audience in (audience for audience in audiences_of(situation) if audience.followers):
-        record_ids, reading = situation.missed_ids(audience.key), readings_by_key.get(audience.key)
-        read_ids: set[bytes] = set()
-        for new in reading.news if reading else ():
-            is_read = reading is not None and new.line.record in reading.entries
-            (read_ids if is_read else record_ids).update(new.new_versions)
-        recent_lines = sorted(
-            (lines[record_id].anchored_ms, record_id)
+        if check := _missed_check(situation, audience.key, readings_by_key.get(audience.key), now_ms):
+            yield check, check.queued_ms + NEWS_MS_MAX if check.missed_compartments else 0
+
+
+def _missed_check(
+    situation: Situation, audience_key: str, reading: Reading | None, now_ms: int
+) -> Check | None:
+    lines, record_ids, read_ids = situation.lines, situation.missed_ids(audience_key), set[bytes]()
+    for new in reading.news if reading else ():
+        is_read = reading is not None and new.line.record in reading.entries
+        (read_ids if is_read else record_ids).update(new.new_versions)
+    recent_lines = sorted(
+        (
+            lines[record_id]
             for record_id in record_ids - read_ids
             if lines[record_id].anchored_ms > now_ms - NEWS_MS_MAX
-        )[-MISSED_RECORDS_MAX:]
-        if recent_lines:
-            missed_ids = tuple(record_id for _, record_id in recent_lines)
-            check = Check(
-                situation.patient, f"missed {audience.key}", now_ms, audience=audience.key, missed=missed_ids
+        ),
+        key=lambda line: (line.anchored_ms, line.record),
+    )
+    missed_ids, compartments = (
+        [line.record for line in recent_lines],
+        set(map(_compartments_of, recent_lines)),
+    )
+    newest_ms = recent_lines[-1].anchored_ms if recent_lines else 0
+    is_due = bool(read_ids) and reading is not None and reading.colleague_may_read_rest
+    is_whole_chart = situation.related is None or situation.related.is_whole_chart
+    for earlier in () if is_whole_chart else situation.checks:
+        if earlier.audience == audience_key and (
+            unlisted_ids := [record_id for record_id in earlier.missed if record_id not in lines]
+        ):
+            missed_ids, newest_ms = unlisted_ids + missed_ids, max(newest_ms, earlier.queued_ms)
+            compartments.update(earlier.missed_compartments)
+            # A new role can open records without any event on the ledger.
+            is_due |= any(
+                _compartments_of(lines[record_id]) in earlier.missed_compartments for record_id in read_ids
             )
-            # The first reader who could read anything has ended the search, but a colleague may read the rest.
-            yield check, 0 if read_ids else recent_lines[-1][0] + NEWS_MS_MAX
+    if not missed_ids:
+        return None
+    return Check(
+        situation.patient,
+        f"missed {audience_key}",
+        newest_ms,
+        audience=audience_key,
+        missed=tuple(missed_ids[-MISSED_RECORDS_MAX:]),
+        missed_compartments=() if is_due else tuple(sorted(compartments)),
+    )
+
+
+def _compartments_of(line: RecordLine) -> bytes:
+    return b"".join((line.compartment, *line.also))

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
-from consilium.client.events import wait_until_visible
 from consilium.client.linking import document
 from consilium.client.operations.charts import access
 from consilium.client.operations.charts.scope import scope_of
-from consilium.client.operations.network.history import RecordLine, records_of
+from consilium.client.operations.network.history import RecordLine
 from consilium.client.rpc.disclosure_log import StaffRead
 from consilium.client.rpc.quorum import NO_QUORUM, outage_since_ms
 from consilium.client.session import Session
@@ -33,14 +32,16 @@ from consilium.gateway.core.requester import TREATMENT, FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.inbox import corrected_files, link_search
-from consilium.gateway.inbox.delivery import WRITER, answers, named_orders
+from consilium.gateway.inbox.delivery import WRITER, answers, named_order_ids, named_orders
 from consilium.gateway.inbox.reading import Audience, NewRecord, Reading
+from consilium.gateway.inbox.related_records import RelatedRecords
 from consilium.gateway.inbox.roster import Roster
 from consilium.gateway.inbox.visibility import ANY_TYPE, roles_allow
 from consilium.gateway.queued.access import QueuedAccess, hidden_among
 from consilium.gateway.queued.notices import bundle_of
 from consilium.gateway.queued.previews import NOTHING_QUEUED, QueuedRecord
 from consilium.ingest.matching import chart_summaries
+from consilium.ingest.matching.following_events import NEWS_MS_MAX
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
@@ -74,16 +75,25 @@ class Situation:
     """Other institutions' bundles, if an outage keeps them closed, and the queued parts that lack a preview."""
     birth_date: str = ""
     """The date in the institution's own records. It is loaded only if the institution has critical limits."""
+    related: RelatedRecords | None = None
+    """Adds further records to `lines`. Without it, `lines` is the whole chart."""
 
     def missed_ids(self, audience_key: str) -> set[bytes]:
-        """Return the records that a follower could not read when they were new."""
+        """Return the records that a follower could not read when they were new, from the last week that has any."""
         checks = (check for check in self.checks if check.audience == audience_key)
-        return {record_id for check in checks for record_id in check.missed if record_id in self.lines}
+        return {
+            record_id
+            for check in checks
+            for record_id in check.missed
+            if record_id in self.lines and self.lines[record_id].anchored_ms > check.queued_ms - NEWS_MS_MAX
+        }
 
     def is_anchored(self, check: Check) -> bool:
         """Return whether a check's own record is complete or queued, or was erased. A request for access needs the
-        ledger.
+        ledger, and a search for changes needs every bundle.
         """
+        if self.postponed_bundles and not (check.bundle or check.record or check.missed):
+            return False
         if check.bundle in self.postponed_bundles or (check.asks_access and check.record in self.queued):
             return False
         line = self.lines.get(check.record)
@@ -137,6 +147,16 @@ def new_records(lines: Mapping[bytes, RecordLine], record_ids: Collection[bytes]
             )
         )
     return news
+
+
+def _awaited_ids(situation: Situation) -> set[bytes]:
+    """Return the orders, their answers, and the records in items whose new version has not been read."""
+    orders = [follower for follower in situation.followers if not follower.follows_chart]
+    return {
+        *(record_id for order in orders for record_id in order.records),
+        *(answer.record for order in orders for answer in order.answers),
+        *(part.record for item in situation.items for part in item.parts if part.change == "outdated"),
+    }
 
 
 def _add_queued_lines(
@@ -215,6 +235,8 @@ class NoticeReader:
 
     async def _search_for_links(self, situation: Situation, audiences: Sequence[Audience]) -> bool:
         """Store the links among an account's earlier records. Return False if no follower may read them yet."""
+        if situation.related is not None:
+            await situation.related.add_all()
         lines, patient = list(situation.lines.values()), situation.patient
         record_ids = {line.record for line in lines if link_search.could_be_link(line, situation.general)}
         record_ids.difference_update(self._new_ids(situation, audiences[0]), situation.queued)
@@ -259,10 +281,12 @@ class NoticeReader:
         accounts = (await self._gate.person(patient)).accounts
         # The queue is read first, so that a record is not missed while it moves to the ledger.
         queue = NOTHING_QUEUED if self._queued is None else await self._queued.previews.of(patient)
-        lines = {line.record: line for line in await records_of(session.rpc, patient)}
-        is_cut_off = outage_since_ms() is not None
-        if not is_cut_off:
-            await wait_until_visible(session.rpc)  # An uncertified record would look forbidden.
+        related = RelatedRecords(session.rpc, patient)
+        await related.load(
+            checks,
+            (record_id for _, entry, earlier_id in queue.records for record_id in (entry.record, earlier_id)),
+        )
+        lines, is_cut_off = related.lines, outage_since_ms() is not None
         general = (await scope_of(session, TREATMENT, patient, wait=False)).general or (_NEW_GENERAL,)
         postponed_bundles = {
             line.bundle for line in lines.values() if is_cut_off and line.author != session.identity
@@ -296,9 +320,12 @@ class NoticeReader:
                     queued,
                     postponed_bundles,
                     agreed_birth_date(day for summary in summaries if summary for day in summary.birth_dates),
+                    related,
                 )
 
-        return await self._database.query(load)
+        situation = await self._database.query(load)
+        await related.add(_awaited_ids(situation))
+        return situation
 
     async def read(self, situation: Situation, audience: Audience) -> Reading | None:
         """Read what is new or has changed for an audience, or return None if nothing is."""
@@ -335,7 +362,7 @@ class NoticeReader:
         if situation.is_stopped:
             return replace(reading, is_stopped=True)
         missing_key: Refused | None = None
-        async for candidate in self._roster.readers(audience.clinician, audience.team):
+        async for candidate in (candidates := self._roster.readers(audience.clinician, audience.team)):
             if readable_ids := await self._readable(candidate, situation, wanted_ids):
                 is_recorded = not readable_ids <= situation.queued.keys()
                 try:
@@ -349,17 +376,39 @@ class NoticeReader:
                 await self._log(requester, situation, entries)
                 if await self._store_links(situation.patient, entries):
                     return await self.read(situation, audience)  # The other account may block this reader.
-                reading = replace(reading, entries=entries, reader=requester.session.identity)
+                unread_ids = {new.line.record for new in news}.difference(entries)
+                reading = replace(
+                    reading,
+                    entries=entries,
+                    reader=requester.session.identity,
+                    colleague_may_read_rest=missing_key is not None
+                    or await self._may_any_read(candidates, situation, unread_ids),
+                )
                 return await self._with_corrected_files(requester, situation, reading, own_items)
         if missing_key is not None:
             raise missing_key
         return reading
+
+    async def _may_any_read(
+        self, candidates: AsyncIterator[FhirRequester], situation: Situation, record_ids: Collection[bytes]
+    ) -> bool:
+        if not record_ids:
+            return False
+        try:
+            async for candidate in candidates:
+                if await self._readable(candidate, situation, record_ids):
+                    return True
+        except Refused:  # What has been read must not wait, so another check asks again.
+            return True
+        return False
 
     async def _with_corrected_files(
         self, requester: FhirRequester, situation: Situation, reading: Reading, items: Sequence[Item]
     ) -> Reading:
         if not (files := corrected_files.files_in(reading)):
             return reading
+        if situation.related is not None:
+            await situation.related.add_all()  # Any record of the file's author may point to it.
         known_ids, result = {part.record for item in items for part in item.parts}, reading
         for record_ids in corrected_files.searches(reading, files, items):
             open_ids = [
@@ -390,6 +439,8 @@ class NoticeReader:
             entries |= await self._charts.read_some(
                 requester, situation.patient, institution, lines, recorded_ids
             )
+        if situation.related is not None:
+            await situation.related.add(named_order_ids(entries.values()))
         return entries
 
     def _new_ids(self, situation: Situation, audience: Audience) -> dict[bytes, None]:

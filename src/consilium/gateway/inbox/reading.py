@@ -43,7 +43,7 @@ class Reading:
     """What was read for one audience.
 
     Attributes:
-        lines: All of the patient's records, by id.
+        lines: The new and changed records with their versions, and those that they refer to, by id.
         general: The patient's general compartments.
         successors: The current version, or None, of each record in an item that is no longer current.
         entries: The records that the reader was allowed to read.
@@ -53,6 +53,7 @@ class Reading:
         orderer_wait_ms: How long such a result waits for that institution's receipt.
         missed_ids: The records that the audience could not read when they were new.
         corrected_files: The ids of a document's files that were replaced, by the document's id.
+        colleague_may_read_rest: Whether a colleague of the reader may read some of the other new records.
     """
 
     patient: bytes
@@ -70,6 +71,7 @@ class Reading:
     ranking: notices.Ranking = rank
     missed_ids: Collection[bytes] = ()
     corrected_files: Mapping[bytes, bytes] = field(default_factory=dict)
+    colleague_may_read_rest: bool = False
 
     def notices_of(self, record_id: bytes | None) -> dict[Kind, Part]:
         """Return the notices of a record, or none if it was not read."""

@@ -267,7 +267,9 @@ async def said_last(
     return last_payload
 
 
-async def records_of(rpc: RpcClient, subject: bytes, *, with_parts: bool = False) -> list[RecordLine]:
+async def records_of(
+    rpc: RpcClient, subject: bytes, *, with_parts: bool = False, after: Cursor = BEFORE_ALL
+) -> list[RecordLine]:
     """Return a patient's records, or those that an institution authored.
 
     Confirmed records come first, then unconfirmed ones, then those that the patient hid. Each group is oldest first.
@@ -276,6 +278,7 @@ async def records_of(rpc: RpcClient, subject: bytes, *, with_parts: bool = False
         rpc: The client for a node.
         subject: The id of the patient or the authoring institution.
         with_parts: Whether to include listings and content records, which belong to other records.
+        after: The position after which the records were anchored. Their earlier versions are then unknown.
 
     Returns:
         One entry for each record, including erased and incomplete ones, whose `visible` is False.
@@ -287,7 +290,7 @@ async def records_of(rpc: RpcClient, subject: bytes, *, with_parts: bool = False
     reasons_by_bundle: dict[tuple[bytes, bytes], writing.Written] = {}
     corrections_by_record: dict[bytes, bytes] = {}
     kinds = (records.ANCHORED.name, records.COMPLETED.name, erasure_types.CARRIED.name, *_WRITE_BASIS_EVENTS)
-    async for event_entry in events_of(rpc, (*kinds, corrections.CORRECTED.name), subject):
+    async for event_entry in events_of(rpc, (*kinds, corrections.CORRECTED.name), subject, after):
         event = event_entry.event
         if event.kind == corrections.CORRECTED.name:
             correction = codec.decode(event.data, corrections.Corrected, EVENT_BYTES_MAX)
