@@ -44,7 +44,7 @@ class ReleaseNote:
     """The records about to be released under one verdict, by position.
 
     `epoch` is an epoch in which this custodian holds the compartment, and `valid_until` is the end of the verdict's
-    window.
+    window. `is_automated` means that no person's action caused the read.
     """
 
     key: ReleaseKey
@@ -52,6 +52,7 @@ class ReleaseNote:
     positions: tuple[int, ...]
     released_ms: int
     valid_until: int
+    is_automated: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +92,8 @@ class ReleaseJournal:
 
         After a restart, it is its last release time.
         """
+        self._automated_keys: set[ReleaseKey] = set()
+        """The unattested verdicts of automated reads since the start."""
         self._count = 0
         for key, raw in store.iterate(schema.RELEASED):
             self._count += 1
@@ -117,11 +120,19 @@ class ReleaseJournal:
             for key, row in updated_rows.items():
                 if row.told < row.records:
                     self._unattested_since_ms.setdefault(key, row.released_ms)
+            self._automated_keys.update(
+                note.key for note in notes if note.is_automated and note.key in self._unattested_since_ms
+            )
 
     @property
     def waiting(self) -> int:
         """The number of verdicts with unattested releases."""
         return len(self._unattested_since_ms)
+
+    @property
+    def has_only_automated(self) -> bool:
+        """Whether automated reads have caused all unattested releases."""
+        return len(self._automated_keys) == len(self._unattested_since_ms)
 
     @property
     def waiting_since_ms(self) -> int | None:
@@ -148,6 +159,7 @@ class ReleaseJournal:
                 writes.append((_encode_key(release.key), codec.encode(row)))
                 if row.told >= row.records:
                     self._unattested_since_ms.pop(release.key, None)
+                    self._automated_keys.discard(release.key)
             self._store.write(writes, sync=False)
 
     def forget(self, before_ms: int) -> int:

@@ -199,6 +199,7 @@ class Page:
                 tuple(offsets),
                 now_ms,
                 decision.verdicts[verdict_index].valid_until,
+                decision.automated,
             )
 
     def refuse_empty(self, start: int) -> None:

@@ -28,6 +28,8 @@ from consilium.storage.releases import PendingRelease, ReleaseJournal
 
 GATHER_S: Final = 1.0
 """How long releases are collected into a batch."""
+AUTOMATED_GATHERINGS_MAX: Final = 8
+"""How often that time is repeated while only automated reads wait, such as the inbox's. Each batch adds blocks."""
 BACKOFF: Final = Retry(first_s=2.0, max_s=60.0)
 FORGET_EVERY_S: Final = 300.0
 RETENTION_MS: Final = 60 * 60 * 1000
@@ -88,6 +90,10 @@ class ReleaseReporter:
             self._wake.clear()
             await self._sleep(GATHER_S)
             while self._journal.waiting:
+                for _ in range(0 if failures else AUTOMATED_GATHERINGS_MAX - 1):
+                    if not self._journal.has_only_automated or self._journal.waiting >= ATTESTATIONS_MAX:
+                        break
+                    await self._sleep(GATHER_S)
                 failures = 0 if await self.attest_batch() else failures + 1
                 if failures:
                     await self._sleep(BACKOFF.delay_s(failures))

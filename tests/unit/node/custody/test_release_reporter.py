@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import AsyncIterator
 
 import pytest
@@ -125,6 +126,36 @@ async def test_the_background_task_batches_releases_and_backs_off() -> None:
     assert naps == [GATHER_S, BACKOFF.first_s, 2 * BACKOFF.first_s]
     assert journal.waiting == 0
     assert len(ear.heard) == 3
+
+
+@pytest.mark.parametrize(("persons_second", "gathered_count"), [(None, 8), (0, 1), (3, 4)])
+async def test_automated_reads_gather_for_eight_seconds_unless_a_person_reads(
+    persons_second: int | None, gathered_count: int
+) -> None:
+    journal, ear, attested, seconds = journal_of(), Ear(), asyncio.Event(), itertools.count()
+
+    async def read_during_sleep(duration_s: float) -> None:
+        assert duration_s == 1
+        if attested.is_set():
+            await asyncio.Event().wait()
+        key = ReleaseKey(bytes(32), 0, second := next(seconds))
+        journal.note([ReleaseNote(key, 0, (0,), 5, 100, is_automated=second != persons_second)])
+
+    reporter = ReleaseReporter(
+        journal, ear, lambda: 0, on_attested=lambda code, count: attested.set(), sleep=read_during_sleep
+    )
+    task = asyncio.create_task(reporter.run())
+    reporter.wake()
+    await attested.wait()
+    task.cancel()
+    assert ear.heard == [[(verdict, 1) for verdict in range(gathered_count)]]
+
+
+def test_an_automated_release_survives_a_restart_and_then_waits_no_longer() -> None:
+    store = MemoryKV()
+    ReleaseJournal(store).note([ReleaseNote(ReleaseKey(bytes(32), 0, 0), 0, (0,), 5, 100, is_automated=True)])
+    journal = ReleaseJournal(store)
+    assert (journal.waiting, journal.has_only_automated) == (1, False)
 
 
 async def test_releases_pending_at_startup_are_attested_automatically() -> None:
