@@ -246,10 +246,16 @@ async def test_the_family_doctor_learns_of_a_stay_and_every_critical_result_reac
             await sdk.consent.grant(
                 ada, doctor.wallet.identity, not_after_ms=ada.clock_ms + DAY_MS, effect="deny"
             )
+
+            async def is_warned():
+                items = await asyncio.to_thread(stored, cluster, PRACTICE, inbox.of_patient, account)
+                return any(item.kind == "sharing-ended" for item in items)
+
+            assert await LOCAL_POLL.poll(is_warned)
             await expect(doctor)
             assert (await doctor.get("/staff/inbox/counts")).json["open"] == 0
             assert (await doctor.get(f"/staff/inbox/{ordinary['id']}")).status == 404
-            await acknowledge(partner, *await expect(partner, "result"))
+            await acknowledge(partner, *await expect(partner, "result", "sharing-ended"))
 
             # After the patient's stop, the orderer reads nothing, so the writer must acknowledge the result.
             stored(cluster, PRACTICE, following.stop, account, answer["changed_ms"])
