@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 CREATE_PATH: Final = "/backups"
 VERIFY_PATH: Final = "/backups/verify"
 MISSING_PATH: Final = "/backups/missing"
-POLL_EVERY_S: Final = 0.25
+POLL_EVERY_S: Final = 0.5
 SHIP_EVERY_S: Final = 1.0
 """The interval between rounds that upload changes, unless a process waits for one (`journal.wait_until_shipped`)."""
 HEAD_EVERY_S: Final = 60.0
@@ -176,7 +176,7 @@ class BackupService:
 
     def journal_job(self) -> Periodic:
         """Declare the job that uploads the change journal to the backup target for as long as one is configured."""
-        stack, head_due_s, round_due_s, last_segment = ExitStack(), 0.0, 0.0, 0
+        stack, head_due_s, round_due_s = ExitStack(), 0.0, 0.0
         config: Config | None = None
         shipper: Shipper | None = None
 
@@ -186,7 +186,7 @@ class BackupService:
             await asyncio.to_thread(stack.close)
 
         async def ship_changes() -> Pause | None:
-            nonlocal config, shipper, head_due_s, round_due_s, last_segment
+            nonlocal config, shipper, head_due_s, round_due_s
             if config is not self._config:
                 await close()
                 config, head_due_s = self._config, 0.0
@@ -203,9 +203,8 @@ class BackupService:
             began_s = monotonic_s()
             if began_s < min(round_due_s, head_due_s) and not await asyncio.to_thread(shipper.is_awaited):
                 return None
-            segment = await asyncio.to_thread(_ship, self._config, shipper, writes_head=began_s >= head_due_s)
-            if segment != last_segment:  # The next round begins at the last poll of the interval.
-                last_segment, round_due_s = segment, began_s + SHIP_EVERY_S - POLL_EVERY_S / 2
+            await asyncio.to_thread(_ship, self._config, shipper, writes_head=began_s >= head_due_s)
+            round_due_s = began_s + SHIP_EVERY_S - POLL_EVERY_S / 2  # the last poll of the interval
             self._shipped_s = began_s
             if began_s >= head_due_s:
                 head_due_s = began_s + HEAD_EVERY_S

@@ -42,7 +42,7 @@ class JobItems:
         """Return how many waiting items to read, so that those which have failed leave room for the others."""
         from consilium.database.jobs import item_loop
 
-        return new_items_max + await item_loop.failure_count(self.context.database, self.name)
+        return new_items_max + await item_loop.known_failure_count(self.context.database, self.name)
 
     def in_batches(self, handle: Callable[[Sequence[bytes]], Awaitable[object]]) -> BatchWork:
         """Return work on encoded items that a run lists only once, such as events. It stores those that fail."""

@@ -28,6 +28,7 @@ from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
     from consilium.appkit.person_chart import PersonChart
+    from consilium.database import DatabaseTransaction
     from consilium.formats.decision_support import Card
 
 PUBLIC: Final = "<public>"
@@ -222,11 +223,15 @@ class Job:
     A run can start up to a second early, so that it shares a wake-up with other work.
     Only one of an institution's gateways runs a job at a time. If a run fails, the gateway logs it and repeats the job.
     Operators see its status as `APPLICATION.JOB`. A job that has items handles them through `JobItems`.
+
+    `has_work` is a quick query that receives a transaction and the time in milliseconds. While its result is false, the
+    job runs only every ten seconds. The first run does not ask it, so that run can prepare the store.
     """
 
     name: str
     interval_s: float
     run: Callable[[JobContext], Awaitable[object]]
+    has_work: Callable[[DatabaseTransaction, int], object] | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -16,20 +16,25 @@ from consilium.database.item_ids import ItemId
 from consilium.database.jobs import failed_items
 from consilium.database.jobs.attempts import ITEM_TIMEOUT_S, attempt, is_outage
 from consilium.database.jobs.failed_items import ITEMS, JobItem
+from consilium.runtime.cache import ExpiringCache
 from consilium.runtime.jobs import JobProgress
 from consilium.runtime.retry import Retry
 
 FAILURES_COUNTED_MAX: Final = 10_000
+NO_FAILURES_TRUSTED_S: Final = 20.0
+"""How long a job without items assumes that no other process has stored a failure, which it would only delete."""
+LISTS_MAX: Final = 1_000
 
 _Item = TypeVar("_Item")
 _FAILURES: Final = sa.select(ITEMS.c.item, ITEMS.c.due_ms, ITEMS.c.is_discarded).where(
     ITEMS.c.job == sa.bindparam("of_job")
 )
 _COUNT: Final = sa.select(sa.func.count()).select_from(_FAILURES.limit(FAILURES_COUNTED_MAX).subquery())
+_lists_without_failures: Final = ExpiringCache[tuple[Database, str], bool](LISTS_MAX, NO_FAILURES_TRUSTED_S)
 
 
 async def failure_count(database: Database, job: str) -> int:
-    """Return how many items have failed. A job adds this to its page size, so that they cannot starve the others."""
+    """Return how many items have failed."""
 
     def count() -> int:
         database.prepare(failed_items.SCHEMA)
@@ -39,6 +44,14 @@ async def failure_count(database: Database, job: str) -> int:
     return await database.query(count)
 
 
+async def known_failure_count(database: Database, job: str) -> int:
+    """Return `failure_count`, or 0 without a query if `for_each` has recently found no failure and had no item.
+
+    A job adds this to its page size, so that the failed items cannot starve the others.
+    """
+    return 0 if (database, job) in _lists_without_failures else await failure_count(database, job)
+
+
 async def forget_failures(database: Database, job: str) -> None:
     """Delete a job's stored failures. This writes nothing if there are none."""
 
@@ -46,8 +59,10 @@ async def forget_failures(database: Database, job: str) -> None:
         with database.write() as transaction:
             transaction.execute(ITEMS.delete().where(ITEMS.c.job == job))
 
-    if await failure_count(database, job):
-        await database.run(delete)
+    if (database, job) not in _lists_without_failures:
+        if await failure_count(database, job):
+            await database.run(delete)
+        _lists_without_failures[database, job] = True
 
 
 async def for_each(
@@ -93,7 +108,13 @@ async def for_each(
 
         return await attempt(work(), timeout_s)
 
+    items = list(items)
+    if not items and (database, job) in _lists_without_failures:
+        return 0
+    _lists_without_failures.pop((database, job), None)
     failures, progress = await database.query(_read_failures, database, job), JobProgress(job)
+    if not (items or failures):
+        _lists_without_failures[database, job] = True
     due_times = {key: row.due_ms for key, row in failures.items()}
     entries = []
     for item in items:

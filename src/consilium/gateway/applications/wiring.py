@@ -40,6 +40,8 @@ from consilium.runtime.jobs import BackgroundJob, Periodic
 
 EXPIRY_INTERVAL_S: Final = 30.0
 RULES_FRESH_S: Final = 2.0
+IDLE_ROUND_S: Final = 9.0
+"""How long a job without work pauses at least. Its next round ends that pause."""
 RULES_TIMEOUT_S: Final = 3.0
 TIMEOUT_MARGIN_S: Final = 5.0
 """The server's timeout exceeds a route's by this much, so that the route times out first and renders the error."""
@@ -69,6 +71,7 @@ class ApplicationRoutes:
         self._running: frozenset[str] | None = None
         self._last_check_s = 0.0
         self._checked_tip_ms = 0
+        self._next_idle_round_s: dict[tuple[str, str], float] = {}
         self._shared = Shared(
             services,
             tokens,
@@ -174,6 +177,15 @@ class ApplicationRoutes:
         return [*jobs, Periodic("gateway.idempotency_keys", EXPIRY_INTERVAL_S, self.sweep)]
 
     async def _run_job(self, application: str, job: Job, fhir_url: str) -> None:
+        started_s, database = monotonic_s(), self._shared.services.database
+
+        def has_work() -> bool:
+            with database.read() as transaction:
+                return job.has_work is None or bool(job.has_work(transaction, self._session.clock_ms))
+
+        is_recent = started_s < self._next_idle_round_s.get((application, job.name), 0.0)
+        if is_recent and job.has_work is not None and not await database.query_grouped(has_work):
+            return
         if application not in await self._require_running():
             return
         context = await self._context(application, fhir_url)
@@ -187,6 +199,7 @@ class ApplicationRoutes:
                     return
                 raise
             await job.run(context)
+        self._next_idle_round_s[application, job.name] = started_s + IDLE_ROUND_S
 
     async def sweep(self) -> None:
         """Delete the expired idempotency keys."""

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
+from consilium.client.certified_state import judge_in_rounds
 from consilium.client.linking import document
 from consilium.client.operations.charts import access
 from consilium.client.operations.charts.scope import scope_of
@@ -18,6 +19,7 @@ from consilium.client.rpc.quorum import NO_QUORUM, outage_since_ms
 from consilium.client.session import Session
 from consilium.config.result_rules import result_rules_of
 from consilium.contracts.kernel.classes import GENERAL
+from consilium.contracts.records.records import COMPARTMENTS, PATIENTS
 from consilium.database import Database, following, inbox
 from consilium.database.following import Follower
 from consilium.database.inbox import Check, Item
@@ -43,6 +45,7 @@ from consilium.gateway.queued.previews import NOTHING_QUEUED, QueuedRecord
 from consilium.ingest.matching import chart_summaries
 from consilium.ingest.matching.following_events import NEWS_MS_MAX
 from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
 from consilium.runtime.clock import wall_ms
 
 ORDERER_WAIT_MS_MAX: Final = 5 * 60_000
@@ -147,6 +150,15 @@ def new_records(lines: Mapping[bytes, RecordLine], record_ids: Collection[bytes]
             )
         )
     return news
+
+
+def _general_ids(patient: bytes, state: StateReader) -> tuple[bytes, ...]:
+    account = PATIENTS.get(state, patient)
+    return tuple(
+        compartment_id
+        for compartment_id in (account.compartments if account else ())
+        if (compartment := COMPARTMENTS.get(state, compartment_id)) and compartment.general
+    )
 
 
 def _awaited_ids(situation: Situation) -> set[bytes]:
@@ -287,7 +299,7 @@ class NoticeReader:
             (record_id for _, entry, earlier_id in queue.records for record_id in (entry.record, earlier_id)),
         )
         lines, is_cut_off = related.lines, outage_since_ms() is not None
-        general = (await scope_of(session, TREATMENT, patient, wait=False)).general or (_NEW_GENERAL,)
+        general = await judge_in_rounds(session.rpc.states, partial(_general_ids, patient)) or (_NEW_GENERAL,)
         postponed_bundles = {
             line.bundle for line in lines.values() if is_cut_off and line.author != session.identity
         }

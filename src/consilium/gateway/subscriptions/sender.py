@@ -53,6 +53,8 @@ ACCESS_CHECK_INTERVAL_S: Final = 60.0
 """How often an idle subscriber's authorisation is checked."""
 POLL_S: Final = 0.5
 """How often the sender looks for the changes and events that other gateways have stored."""
+UNSUBSCRIBED_POLL_S: Final = 2.0
+"""That interval while there is no subscription. The gateway that stores the first one polls immediately."""
 RELEASE_TIMEOUT_S: Final = 2.0
 LEASE: Final = "webhooks"
 ACCESS_ENDED_MESSAGE: Final = (
@@ -163,7 +165,8 @@ class NotificationSender:
                         progress.note_success()
                     except Refused as refusal:
                         progress.note_failure(refusal)
-                    await _wait_for(self._poll_requested, until_next_round_s(POLL_S))
+                    interval_s = UNSUBSCRIBED_POLL_S if self._has_polled and not self._revisions else POLL_S
+                    await _wait_for(self._poll_requested, until_next_round_s(interval_s))
         finally:
             self._signals_by_id.clear()
             with contextlib.suppress(Refused, TimeoutError):  # Otherwise the lease expires.

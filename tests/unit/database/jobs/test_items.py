@@ -10,6 +10,7 @@ from consilium.client.rpc import Cursor, EventAt
 from consilium.database import StoreSchema, patient_column
 from consilium.database.jobs import Follower, ItemId, WorkQueue, failed_items, for_each
 from consilium.database.jobs.follower import OUTAGES_PER_EVENT_MAX
+from consilium.database.jobs.item_loop import known_failure_count
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import Event
 from consilium.runtime.jobs import JobRunner
@@ -303,3 +304,19 @@ async def test_rows_with_one_key_are_one_item(work):
         key=["patient"], read=lambda _, rows: [row.number for row in rows], handle=handle
     ).run_once()
     assert items == [[1, 3], [2]]
+
+
+async def test_an_empty_list_reads_its_failures_once_until_it_has_an_item(database, monkeypatch):
+    work, queries, query = Work(database), [], database.query
+    monkeypatch.setattr(database, "query", lambda *arguments: queries.append(arguments) or query(*arguments))
+    work.errors[1] = ValueError()
+
+    async def run_round(*numbers):
+        await for_each(database, "test", numbers, work.handle, identify=ItemId, clock_ms=work.clock_ms)
+        return await known_failure_count(database, "test")
+
+    assert [await run_round() for _ in range(3)] == [0, 0, 0]
+    assert len(queries) == 1
+    assert await run_round(1) == 1
+    assert await run_round() == 0
+    assert work.failures() == []

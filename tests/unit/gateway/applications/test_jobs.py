@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from consilium.appkit import ItemId, JobItems, Retry, plugins
+from consilium.appkit import ItemId, Job, JobItems, Retry, Routes, plugins
 from consilium.applications.claims.database.queue import QueueTables
 from consilium.applications.claims.database.schema import SCHEMA as CLAIMS_SCHEMA
 from consilium.applications.claims.database.values import QueuedClaim
@@ -24,6 +24,7 @@ from consilium.applications.visit import database as appointments
 from consilium.client import RefusedByLedger
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.database.jobs import failed_items
+from consilium.gateway.applications import wiring
 from consilium.gateway.applications.wiring import ApplicationRoutes
 from consilium.gateway.oversight.routes import with_built_in
 from consilium.ledger.errors import Refused
@@ -49,6 +50,7 @@ class Work:
         self.session = SimpleNamespace(identity=CLINIC, clock_ms=20_000 * DAY_MS, rpc=None, wallet=None)
         self.session.tip_ms = AsyncMock(side_effect=lambda: self.session.clock_ms)
         database.prepare(failed_items.SCHEMA)
+        monkeypatch.setattr(wiring, "IDLE_ROUND_S", 0)  # The cases keep their items outside the stores.
         # A database thread can hold a round's lock for a moment after that round, and the next would be skipped.
         self.lock_wait_s, exclusive = 60, database.exclusive
         monkeypatch.setattr(database, "exclusive", lambda name, _: exclusive(name, self.lock_wait_s))
@@ -89,6 +91,19 @@ class Work:
 def work(database, tmp_path, monkeypatch):
     monkeypatch.setattr("consilium.runtime.jobs._log", Mock())  # Rendering a traceback takes a second.
     return Work(database, tmp_path, monkeypatch)
+
+
+async def test_a_job_without_work_runs_only_after_a_longer_pause(work, monkeypatch):
+    monkeypatch.setattr(wiring, "IDLE_ROUND_S", 60)
+    monkeypatch.setattr(wiring, "monotonic_s", lambda: now_s)
+    run_job, has_work, run_counts = AsyncMock(), Mock(), []
+    routes = Routes(permissions={}, routes=(), jobs=(Job("notify", 2, run_job, has_work),))
+    monkeypatch.setitem(APPLICATIONS, "messages", routes)
+    run = work.gateway("messages.notify")
+    for now_s, has_work.return_value in ((1, False), (3, False), (5, True), (7, False), (70, False)):
+        await run()
+        run_counts.append((now_s, run_job.await_count))
+    assert run_counts == [(1, 1), (3, 1), (5, 2), (7, 2), (70, 3)]
 
 
 def test_every_job_has_a_case_or_a_reason():

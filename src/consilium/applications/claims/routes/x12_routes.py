@@ -54,6 +54,7 @@ from consilium.ledger.api import Refused
 
 if TYPE_CHECKING:
     from consilium.applications.claims.database.tables import ClaimsTables
+    from consilium.database import DatabaseTransaction
 
 X12: Final = "application/edi-x12"
 ID_CHARS_MAX: Final = 15
@@ -230,6 +231,13 @@ async def dismiss(context: Context, request: Request) -> None:
         raise UNKNOWN_CLAIM("the claim is waiting for the ledger, and has not been rejected")
 
 
+def _has_queued_claim(transaction: DatabaseTransaction, _now_ms: int) -> bool:
+    """Return whether a claim waits. The ledger's events can wait, because each request also fetches them."""
+    from consilium.applications.claims.database.tables import ClaimsTables
+
+    return bool(ClaimsTables(transaction).queue.oldest(rejected=False, limit=1))
+
+
 async def submit_queue(context: JobContext) -> None:
     """Fetch new events from the ledger, and submit the queued claims."""
     service, job_items = await service_of(context), JobItems(context, "claims.queue")
@@ -337,7 +345,7 @@ async def _stamp(
     return await exchange.stamp(hashlib.sha256(b"".join((transaction_type, *subject_ids))).digest(), count)
 
 
-JOBS: Final = (Job("queue", QUEUE_INTERVAL_S, submit_queue),)
+JOBS: Final = (Job("queue", QUEUE_INTERVAL_S, submit_queue, _has_queued_claim),)
 ROUTES: Final = (
     Route(
         "POST",

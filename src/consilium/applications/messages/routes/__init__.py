@@ -30,9 +30,9 @@ ROUTES: Final = Routes(
     },
     inbox=InboxFeed("answer", "message", inbox.awaiting_reply),
     jobs=(
-        Job("notify", 3.0, notifier.notify_patients),
+        Job("notify", 3.0, notifier.notify_patients, notifier.has_due_notification),
         Job("expire", 3_600.0, notifier.expire_uploads),
-        Job("restrict", 3.0, filed_copies.restrict_hidden),
+        Job("restrict", 3.0, filed_copies.restrict_hidden, filed_copies.has_hidden_thread),
     ),
     routes=(
         Route(

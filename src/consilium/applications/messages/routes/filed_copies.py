@@ -9,8 +9,14 @@ from consilium.appkit import ItemId, JobContext, JobItems
 from consilium.applications.messages.database import threads
 from consilium.applications.messages.model import Thread
 from consilium.applications.messages.routes.access import store_of
+from consilium.database import DatabaseTransaction
 
 THREADS_PER_RUN_MAX: Final = 32
+
+
+def has_hidden_thread(transaction: DatabaseTransaction, _now_ms: int) -> bool:
+    """Return whether `restrict_hidden` has work."""
+    return bool(threads.newly_hidden(transaction, 1))
 
 
 async def restrict_hidden(context: JobContext) -> None:

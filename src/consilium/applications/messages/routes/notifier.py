@@ -12,11 +12,17 @@ from consilium.applications.messages.model import Thread
 from consilium.applications.messages.routes.access import store_of
 from consilium.client import CertifiedState, notify
 from consilium.contracts.api import DAY_MS, representation
+from consilium.database import DatabaseTransaction
 from consilium.ledger.api import Refused, StateReader
 
 NOTIFICATIONS_PER_RUN_MAX: Final = 32
 RETRY: Final = Retry(first_s=5.0, max_s=60.0)
 OVERDUE_AFTER_MS: Final = DAY_MS
+
+
+def has_due_notification(transaction: DatabaseTransaction, now_ms: int) -> bool:
+    """Return whether `notify_patients` has work."""
+    return bool(notifications.due(transaction, now_ms, 1))
 
 
 async def notify_patients(context: JobContext) -> None:

@@ -64,7 +64,7 @@ ROUTES: Final = Routes(
     jobs=(
         Job("sweep", SWEEP_INTERVAL_S, prescriber.sweep),
         Job("cancellations", FOLLOW_INTERVAL_S, cancellations.follow),
-        Job("decisions", DECISIONS_INTERVAL_S, decision_effects.run),
+        Job("decisions", DECISIONS_INTERVAL_S, decision_effects.run, decision_effects.has_work),
         Job("corrections", CORRECTIONS_INTERVAL_S, ended_orders.run),
         Job("deaths", FOLLOW_INTERVAL_S, death_holds.run),
         Job("orders", SWEEP_INTERVAL_S, worklist.maintain),

@@ -55,6 +55,13 @@ def is_for(saved_slip: Kept, names: Collection[str], codes: Collection[str] = ()
     return not own_keys.isdisjoint(map(decision_records.substance_key, names))
 
 
+def has_work(transaction: DatabaseTransaction, now_ms: int) -> bool:
+    """Return whether a notice or a restriction waits for `run`."""
+    return bool(
+        members.received(transaction, tuple(NOTICE_EFFECTS), 1) or restrictions.due(transaction, now_ms, 1)
+    )
+
+
 async def run(context: JobContext) -> None:
     """Take other members' notices, and apply the pending restrictions."""
     store, job_items = store_of(context), JobItems(context, "prescription.decisions")

@@ -60,7 +60,7 @@ ROUTES: Final = Routes(
     jobs=(
         Job("complete", COMPLETION_INTERVAL_S, recoveries.complete_due),
         Job("enrol", COMPLETION_INTERVAL_S, enrolment.advance),
-        Job("linked", COMPLETION_INTERVAL_S, linked_claims.advance),
+        Job("linked", COMPLETION_INTERVAL_S, linked_claims.advance, linked_claims.has_due_claim),
         Job("expire", EXPIRY_INTERVAL_S, invitations.expire),
     ),
     routes=(

@@ -163,6 +163,11 @@ def _decided(claim: LinkedClaim, decision: Decision, ready_ms: int) -> LinkedCla
     return claim
 
 
+def has_due_claim(transaction: DatabaseTransaction, now_ms: int) -> bool:
+    """Return whether `advance` has work."""
+    return bool(store.due_claims(transaction, now_ms, 1))
+
+
 async def advance(context: JobContext) -> None:
     """Run the background job that grades new claims, stops those that must end, and proposes those that are due."""
     items, now_ms = JobItems(context, "recovery.linked"), context.session.clock_ms

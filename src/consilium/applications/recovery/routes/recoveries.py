@@ -29,6 +29,8 @@ from consilium.applications.recovery.routes.patients import Id, require_own_pati
 from consilium.client import BEFORE_ALL, Cursor, RefusedByLedger, Session, events_of
 
 NUMBER_DIGITS: Final = 12
+NEW_PROPOSAL_DELAY_MS_MAX: Final = 10_000
+"""How late the job that completes recoveries may learn of one. Its waiting period is far longer."""
 REJECTED_PAUSE_MS: Final = 60 * 60 * 1000
 """The ledger rejects a completion if a veto came first, an approver no longer qualifies, or the patient has died."""
 CERTIFIED_WITHIN_MS: Final = 10 * 60 * 1000
@@ -82,6 +84,7 @@ class _WatchedPatients:
     """The patients who may have an open recovery, each with the time of their latest proposal."""
 
     after: Cursor = BEFORE_ALL
+    searched_ms: int = 0
     patients: dict[bytes, int] = field(default_factory=dict)
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -91,16 +94,20 @@ def recovery_number(key: bytes) -> str:
     return f"{int.from_bytes(key[:8], 'big') % 10**NUMBER_DIGITS:0{NUMBER_DIGITS}d}"
 
 
-async def open_recoveries(context: JobContext) -> list[tuple[bytes, contract.Recovery]]:
-    """Return the network's open proposals, each with its patient."""
+async def open_recoveries(context: JobContext, age_ms_max: int = 0) -> list[tuple[bytes, contract.Recovery]]:
+    """Return the network's open proposals, each with its patient. It may omit those of the last `age_ms_max`."""
     watch: _WatchedPatients = context.state.setdefault("recoveries", _WatchedPatients())
     session, patient_proposals = context.session, []
     async with watch.lock:
+        if not watch.patients and 0 <= session.clock_ms - watch.searched_ms < age_ms_max:
+            return []
+        started_ms = session.clock_ms
         async for logged_event in events_of(session.rpc, [contract.PROPOSED.name], None, watch.after):
             watch.after, watch.patients[logged_event.event.subjects[0]] = (
                 logged_event.cursor,
                 logged_event.event.time_ms,
             )
+        watch.searched_ms = started_ms
         for patient, proposed_ms in list(watch.patients.items()):
             proposals = await client.proposals(session, patient)
             patient_proposals += [(patient, proposal) for proposal in proposals]
@@ -192,7 +199,7 @@ async def complete_due(context: JobContext) -> None:
 
     ready_recoveries = [
         (patient, proposal.key)
-        for patient, proposal in await open_recoveries(context)
+        for patient, proposal in await open_recoveries(context, NEW_PROPOSAL_DELAY_MS_MAX)
         if proposal.ready_ms is not None
         and session.identity in proposal.approved_by
         and (patient, proposal.key) not in retry_times

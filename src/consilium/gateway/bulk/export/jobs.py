@@ -188,6 +188,9 @@ class Exports:
         every second.
         """
         await self._save_evictions()
+        if await self._database.query_grouped(self._store.is_empty):
+            self._has_stored_external = False
+            return
         await self._database.run(self._store.expire)
         self._has_stored_external = any(
             export.has_others for export in await self._database.query(self._store.all)

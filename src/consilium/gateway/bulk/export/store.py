@@ -34,6 +34,7 @@ RUNS_MAX: Final = 5
 CHUNKS_PER_TRANSACTION: Final = 32
 
 _STATES: Final = sa.select(JOBS.c.state)
+_ANY_JOB: Final = sa.select(JOBS.c.id).limit(1)
 _ANY_DISCARDED: Final = DISCARDED.select().limit(1)
 
 
@@ -303,6 +304,11 @@ class ExportStore:
                 delete_jobs_of(transaction, patient)
             for export in self._affected_exports(transaction, evicted_ids):
                 _remove_external_records(transaction, export)
+
+    def is_empty(self) -> bool:
+        """Return whether there is no job, and no discarded chunk."""
+        with self._database.read() as transaction:
+            return all(transaction.execute(query).first() is None for query in (_ANY_JOB, _ANY_DISCARDED))
 
     def expire(self) -> None:
         """Delete expired jobs, and remove the records whose access decisions have expired."""
