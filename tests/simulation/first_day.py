@@ -26,6 +26,7 @@ from consilium.database import open_database, referrals
 from consilium.database.exchange import matches, registrations, schema
 from consilium.database.exchange.forms import Form
 from consilium.database.managed_wallets import ManagedWallets
+from consilium.gateway.categories.reclassifier import Reclassifier
 from consilium.ingest.choice_forms import ChoiceForms
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.patient_identifiers import says_who
@@ -506,6 +507,17 @@ async def a_link_to_a_confidential_provider_is_not_among_her_general_records(reg
     }
 
 
+async def a_link_does_not_make_either_hospital_classify_her_chart_again(region):
+    hedda = Patient("Hedda", "Quarnstrom", "19640229")
+    with patch.object(Reclassifier, "reclassify") as reclassify:
+        await region.admit(hedda, South="Penicillin", North="")
+        await region.send(NORTH, hedda, "A08", allergy="Latex")
+        await region.wait()
+    assert await region.allergies(NORTH, hedda) == ["Latex", "Penicillin"]
+    accounts = {region.account(hospital, hedda) for hospital in (NORTH, SOUTH)}
+    assert accounts.isdisjoint(call.args[0] for call in reclassify.call_args_list)
+
+
 async def two_refusals_are_lifted_by_agreeing_at_both_hospitals(region):
     olga = Patient("Olga", "Brandvold", "19500817")
     await region.admit(olga, South="Penicillin", North="")
@@ -626,6 +638,7 @@ SCENARIOS = {
     ),
     "opt-out": (
         an_admission_finds_the_outside_allergy_within_ten_seconds,
+        a_link_does_not_make_either_hospital_classify_her_chart_again,
         a_refusal_reaches_an_account_that_is_created_later,
         a_doubtful_match_waits_for_the_holders_reviewer,
         undoing_a_link_separates_the_charts_and_warns_the_reader,

@@ -93,10 +93,14 @@ class Feed:
         )
         return f"PID|1||{numbers}||{family}^{given}||{born:%Y%m%d}|F"
 
-    def admission(self, patient: str, *segments: str) -> bytes:
+    def admission(self, patient: str) -> bytes:
         """Return an inpatient admission."""
         visit = f"PV1|1|I|W3^12^1{'|' * 16}V{next(self._numbers)}{'|' * 25}{_now()}"
-        return self._message("ADT^A01^ADT_A01", f"EVN|A01|{_now()}", patient, visit, *segments)
+        return self._message("ADT^A01^ADT_A01", f"EVN|A01|{_now()}", patient, visit)
+
+    def registration(self, patient: str) -> bytes:
+        """Return a registration with an allergy, and without a visit."""
+        return self._message("ADT^A28^ADT_A05", f"EVN|A28|{_now()}", patient, "PV1|1|N", ALLERGY)
 
     def result(self, patient: str, age_days: int = 0) -> bytes:
         """Return a panel of eight values, of which the first is high."""
@@ -311,7 +315,7 @@ async def _discovery_cost_ms(count: int) -> float:
             doctor = await hospital.person("Dr Moss", "clinician")
             first_patient, *patients = (feed.new_patient() for _ in range(1 + count))
             await other_feed.send(
-                [partial(other_feed.admission, other_feed.new_patient(), ALLERGY) for _ in range(1 + count)]
+                [partial(other_feed.registration, other_feed.new_patient()) for _ in range(1 + count)]
             )
             await wait_until_drained(cluster.nodes[PRACTICE])
             await feed.send([partial(feed.admission, first_patient)])

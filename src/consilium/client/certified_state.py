@@ -9,11 +9,13 @@ request per key. The values are trusted as `RpcClient.state` returns them.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Final, Protocol, TypeVar
 
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import Change, StateReader
+from consilium.runtime.cache import BoundedCache
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.shared_lookups import wait_shared
 
@@ -171,6 +173,52 @@ async def judge_in_rounds(
         keys = sorted(state.guessed_keys)
         state.guessed_keys.clear()
         state.entries.update(zip(keys, await fetch(keys), strict=True))
+
+
+class RepeatedRules:
+    """Runs contract functions that recur, with one request if they read the same keys as they did last time.
+
+    It remembers only the keys, so every result rests on current values.
+    """
+
+    def __init__(self) -> None:
+        self._keys_by_name: BoundedCache[Hashable, list[bytes]] = BoundedCache(REMEMBERED_MAX)
+
+    async def judge(
+        self,
+        fetch: Callable[[Sequence[bytes]], Awaitable[list[bytes | None]]],
+        named_rules: Sequence[tuple[Hashable, Callable[[StateReader], _T]]],
+    ) -> list[_T]:
+        """Return the result of each function, in order. Its name identifies it in later calls."""
+        results: list[_T] = []
+        for start in range(0, len(named_rules), RULES_AT_ONCE):
+            batch = named_rules[start : start + RULES_AT_ONCE]
+            keys = sorted({key for name, _ in batch for key in self._keys_by_name.get(name, ())})
+            entries = dict(zip(keys, await fetch(keys), strict=True)) if keys else {}
+            results += await judge_in_rounds(fetch, partial(self._run, batch), entries)
+        return results
+
+    def _run(
+        self, named_rules: Sequence[tuple[Hashable, Callable[[StateReader], _T]]], state: StateReader
+    ) -> list[_T]:
+        results = []
+        for name, rule in named_rules:
+            recording = _RecordingState(state)
+            results.append(rule(recording))
+            self._keys_by_name[name] = recording.keys
+        return results
+
+
+class _RecordingState:
+    """A view that lists the keys that a function reads."""
+
+    def __init__(self, state: StateReader) -> None:
+        self._state = state
+        self.keys: list[bytes] = []
+
+    def get(self, key: bytes) -> bytes | None:
+        self.keys.append(key)
+        return self._state.get(key)
 
 
 class _FetchedState:

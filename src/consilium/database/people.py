@@ -13,7 +13,7 @@ from collections.abc import Collection
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from consilium.client.certified_state import judge_all
+from consilium.client.certified_state import RepeatedRules
 from consilium.client.linking import document
 from consilium.client.linking.document import Link
 from consilium.client.linking.person import ACCOUNTS_MAX, AccountGraph, Person
@@ -36,6 +36,7 @@ class People:
         self._session = session
         self._database = database
         self._is_prepared = False
+        self._link_checks = RepeatedRules()
 
     async def of(self, account: bytes) -> Person:
         """Return the person who has an account. Only a person with a link needs the node."""
@@ -51,8 +52,8 @@ class People:
         graph = await self.stored_graph(accounts)
         if not (links := list({link for own_links in graph.links.values() for link in own_links})):
             return graph
-        rules = [partial(document.is_active, link=link) for link in links]
-        states = dict(zip(links, await judge_all(self._session.rpc.states, rules), strict=True))
+        rules = [(link.accounts, partial(document.is_active, link=link)) for link in links]
+        states = dict(zip(links, await self._link_checks.judge(self._session.rpc.states, rules), strict=True))
         for link, is_active in states.items():
             if is_active != (link in graph.active_links):
                 await self._save(link, is_active)
@@ -66,6 +67,12 @@ class People:
             await self._database.query(self._database.prepare, SCHEMA)
             self._is_prepared = True
         return await self._database.query_shared(_read_graph, self._database, frozenset(accounts))
+
+    async def link_record_ids(self, account: bytes) -> set[bytes]:
+        """Return the ids of the records that hold or end an account's stored links. They have no clinical content."""
+        links = (await self.stored_graph([account])).links.get(account, ())
+        halves = [half for link in links for half in link.halves]
+        return {bytes(record_id) for half in halves for record_id in (half.record, half.end)}
 
     async def add_link(self, link: Link, *, is_active: bool = True) -> bool:
         """Store a verified link, and return whether it is new. It counts once both accounts have recorded it."""

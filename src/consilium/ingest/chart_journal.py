@@ -346,7 +346,9 @@ class ChartJournal:
                 ],
             )
             # A program without the journal has classified these records by their own content only.
-            await asyncio.to_thread(self._journal.queue_reclassification, patient)
+            link_ids = await People(self._session, self.database).link_record_ids(patient)
+            if any(line.record not in link_ids for line, _ in missing_records):
+                await asyncio.to_thread(self._journal.queue_reclassification, patient)
             await recorded_care.note_missing(self._session, self._journal, patient, missing_records)
             fingerprints = [fingerprint for _, fingerprint in missing_records]
             await asyncio.to_thread(self._journal.note_recorded, patient, b"", fingerprints, {})

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from consilium.client import certified_state
-from consilium.client.certified_state import CertifiedState, Remembering
+from consilium.client.certified_state import CertifiedState, Remembering, RepeatedRules
 from consilium.contracts.people.preferences import PREFERENCES
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -95,3 +95,18 @@ async def test_concurrent_reads_of_one_key_share_a_request() -> None:
     impatient.cancel()
     assert await asyncio.gather(*others) == [(b"somebody", 7)] * 3
     assert node.asked == [b"who/1"]
+
+
+async def test_a_repeated_rule_needs_one_request_and_still_sees_changes() -> None:
+    values, requests, rules = {b"first": b"second", b"second": b"third"}, [], RepeatedRules()
+
+    async def fetch(keys):
+        requests.append(keys)
+        return [values.get(key) for key in keys]
+
+    assert await rules.judge(fetch, [("chain", last)]) == [b"third"]
+    requests.clear()
+    assert await rules.judge(fetch, [("chain", last)]) == [b"third"]
+    assert requests == [[b"first", b"second", b"third"]]
+    values[b"second"] = b"other"
+    assert await rules.judge(fetch, [("chain", last)]) == [b"other"]

@@ -15,6 +15,7 @@ from consilium.contracts.records.records import COMPARTMENTS, COMPLETED, RECORDS
 from consilium.contracts.writing.corrections import CORRECTED, Corrected
 from consilium.database import DatabaseTransaction
 from consilium.database.jobs import Follower, WorkQueue
+from consilium.database.people import People
 from consilium.gateway.categories.reclassifier import Reclassifier
 from consilium.gateway.categories.unread_letters import unread_letters_job
 from consilium.gateway.files.storing import ContentStore
@@ -36,6 +37,7 @@ _FOLLOWER: Final = "categories.events"
 def category_jobs(session: Session, journal: IntakeJournal, contents: ContentStore) -> list[BackgroundJob]:
     """Return the jobs. This blocks."""
     database, reclassifier = journal.database, Reclassifier(session, journal, contents)
+    people = People(session, database)
 
     async def relabelled_patient(entry: EventAt) -> bytes | None:
         """Return the patient if the institution has given a record a version in a further sensitive compartment."""
@@ -55,7 +57,8 @@ def category_jobs(session: Session, journal: IntakeJournal, contents: ContentSto
         if author != session.identity or await database.query_grouped(journal.has_started, bundle_id):
             return None
         lines = await own_lines(session, patient)
-        if all(line.bundle != bundle_id for line in lines):  # It has only content records.
+        record_ids = {line.record for line in lines if line.bundle == bundle_id}
+        if record_ids <= await people.link_record_ids(patient):  # It has only content records or a link.
             return None
         general_id, _, _ = await general_compartment(session, patient)
         is_sensitive = any(line.compartment != general_id for line in lines)
