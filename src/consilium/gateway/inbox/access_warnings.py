@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from consilium.client.certified_state import judge_in_rounds
 from consilium.client.discovery.permissions import general_compartment
+from consilium.client.rpc import EventAt
 from consilium.client.session import Session
 from consilium.contracts.access import consent, treatment
 from consilium.contracts.access.decision import Question, decide
@@ -47,6 +48,11 @@ class Access(NamedTuple):
     clinician: bytes
     team: str
 
+    @property
+    def item_name(self) -> str:
+        """The name of the warning among the items of `followed`."""
+        return f"access of {self.clinician.hex()} {self.team} to {self.account.hex()}"
+
 
 class AccessEnds(NamedTuple):
     """When each follower's access to each of a person's `accounts` ends. It is 0 without access."""
@@ -70,7 +76,7 @@ class AccessWarnings:
             kinds=[kind.name for kind in _EVENTS],
             load_bookmark=lambda transaction: inbox.bookmark(transaction, _BOOKMARK),
             save_bookmark=lambda transaction, text: inbox.put_setting(transaction, _BOOKMARK, text),
-            find=lambda entry: self._find(entry.event.subjects[0]),
+            find=self._find_after,
             apply=self._store,
             patient_of=lambda event: event.subjects[0],
             order_by=lambda event: event.subjects[0],
@@ -87,7 +93,15 @@ class AccessWarnings:
         if access_ends := await self._find(patient):
             await self._database.run(store, access_ends)
 
-    async def _find(self, patient: bytes) -> AccessEnds | None:
+    async def _find_after(self, entry: EventAt) -> AccessEnds | None:
+        event = entry.event
+        is_others_record = (
+            event.kind == records.COMPLETED.name and event.subjects[1] != self._institution.identity
+        )
+        return await self._find(event.subjects[0], is_others_record=is_others_record)
+
+    async def _find(self, patient: bytes, *, is_others_record: bool = False) -> AccessEnds | None:
+        """Return None if nothing can change. Another institution's record ends no access that has a warning."""
         own_id, now_ms = self._institution.identity, self._institution.clock_ms
 
         def read() -> tuple[Sequence[bytes], set[Access], bool]:
@@ -99,6 +113,15 @@ class AccessWarnings:
                     if follower.follows_chart
                     for account in accounts
                 }
+                if is_others_record and accesses:
+                    items = (
+                        inbox.find(transaction, access.followed, access.item_name) for access in accesses
+                    )
+                    return (
+                        accounts,
+                        accesses,
+                        not all(item and item.kind == "sharing-ending" for item in items),
+                    )
                 return accounts, accesses, bool(accesses or _warnings(transaction, accounts))
 
         accounts, accesses, is_relevant = await self._database.query_grouped(read)
@@ -119,8 +142,8 @@ class AccessWarnings:
         stored_items = {
             (item.patient, item.name): item for item in _warnings(transaction, access_ends.accounts)
         }
-        for (patient, account, clinician, team), end_ms in access_ends.ends_ms.items():
-            name = f"access of {clinician.hex()} {team} to {account.hex()}"
+        for access, end_ms in access_ends.ends_ms.items():
+            (patient, _, clinician, team), name = access, access.item_name
             stored = stored_items.pop((patient, name), None)
             stored_end_ms = stored.parts[0].time_ms if stored else 0
             if end_ms == stored_end_ms or (not end_ms and stored_end_ms <= now_ms):
