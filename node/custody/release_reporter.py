@@ -90,13 +90,18 @@ class ReleaseReporter:
             self._wake.clear()
             await self._sleep(GATHER_S)
             while self._journal.waiting:
-                for _ in range(0 if failures else AUTOMATED_GATHERINGS_MAX - 1):
-                    if not self._journal.has_only_automated or self._journal.waiting >= ATTESTATIONS_MAX:
-                        break
-                    await self._sleep(GATHER_S)
+                if not failures:
+                    await self._gather_automated_reads()
                 failures = 0 if await self.attest_batch() else failures + 1
                 if failures:
                     await self._sleep(BACKOFF.delay_s(failures))
+
+    async def _gather_automated_reads(self) -> None:
+        """Wait for further releases, until a person reads or the batch is full."""
+        for _ in range(AUTOMATED_GATHERINGS_MAX - 1):
+            if not self._journal.has_only_automated or self._journal.waiting >= ATTESTATIONS_MAX:
+                return
+            await self._sleep(GATHER_S)
 
     async def attest_batch(self) -> bool:
         """Attest the oldest pending releases in one transaction. Return False after a temporary failure."""
