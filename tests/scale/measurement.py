@@ -59,7 +59,6 @@ LOWERED_LIMITS: Final = {
     "applications.devices.database.alerts.PATIENTS_PER_PAGE": 1,
     "applications.devices.routes.patients.ROWS_MAX": 2,
     "applications.devices.routes.tasks.INBOX_ALERTS_MAX": 1,
-    "applications.devices.workflows.recording.DAYS_PER_ROUND_MAX": 1,
     "applications.messages.routes.inbox.THREADS_LISTED_MAX": 2,
     "applications.prescription.routes.cancellations.FOLLOWED_SLIPS_MAX": 2,
     "applications.prescription.routes.death_holds.PAGE_SLIPS": 2,
@@ -147,7 +146,8 @@ async def run_first_day(
     the events of the samples' patient, so that a search for her records would have to skip once more.
     """
     await region.next_day()
-    await region.finish_work()
+    for _ in range(2):  # A job may leave a part of its work for its next round.
+        await region.finish_work()
     await run_samples(region, meter, samples, calls, errors)
 
 
