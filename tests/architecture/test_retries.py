@@ -35,6 +35,7 @@ EXCEPTIONS = {
     ),
     "The loop repeats no operation. It ends a pause early if urgent work arrives.": (
         "ingest/queue/pipeline.py:_sleep_unless_urgent",
+        "node/custody/release_reporter.py:_gather_automated_reads",
     ),
     "The loop divides one simulated pause into strides.": ("testkit/simulation/loop.py:hurry",),
     "The attempts overlap, because a slow node is raced against the next one.": (
