@@ -101,7 +101,7 @@ LIST_ORDER: Final = SCHEMA.table(
     _number("quiet_ms", nullable=True),
     _number("settled_ms", index=True),
     _partial_index("list_order_listed", "quiet_ms IS NOT NULL", "alert_rank", "quiet_ms", "device"),
-    cache="A restore computes the rows from the devices, their assignments and the open alerts.",
+    short_lived="A restore computes the rows from the devices, their assignments and the open alerts.",
     unowned=_DEVICE,
 )
 """Each device's position in the device list, which `list_order` maintains."""

@@ -62,14 +62,14 @@ RANKS: Final = SCHEMA.table(
     sa.Column("ranked_ms", sa.BigInteger, nullable=False, server_default="0"),
     sa.Index("ix_trials_ranks_rank", "log", "rank", "number"),
     sa.Index("ix_trials_ranks_ranked", "log", "ranked_ms", "number"),
-    cache="A restore lists the participants again, and a job ranks them.",
+    short_lived="A restore lists the participants again, and a job ranks them.",
     unowned=Unowned(
         "A row holds only a position in the worklist.", until="the participant's name is deleted"
     ),
 )
 """The urgency of each participant, under the number of their latest row in PEOPLE. A lower rank is more urgent.
 
-The ranks only decide who is in a worklist that cannot show everybody. A new participant has the rank 0.
+The ranks only decide who is in a truncated worklist. A new participant has the rank 0.
 """
 
 
