@@ -39,7 +39,7 @@ LIVE_CHANGES_MAX: Final = 200
 ROUTINE_TYPES: Final = frozenset({"Observation", "DiagnosticReport", "Specimen", "DocumentReference"})
 """The records of a routine result. A part with a registration, a visit, an allergy or a correction never waits."""
 _CHANGED_STATUS: Final = re.compile(
-    rb'"status":\s*"(?:corrected|amended|appended|cancelled|entered-in-error)"'
+    rb'"status"\s*:\s*"(?:corrected|amended|appended|cancelled|entered-in-error)"'
 )
 CHANGES_MAX: Final = 20_000
 """The maximum number of changes in a batch."""

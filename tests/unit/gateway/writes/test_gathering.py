@@ -1,5 +1,6 @@
 """A backend service's new results may wait for a shared block, and no other FHIR write does."""
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -41,4 +42,11 @@ async def test_a_services_correction_does_not_wait(desk):
     log_in(desk, is_service=True)
     await desk.put(desk.pulse(61, id="pulse-1"))
     await desk.put(desk.pulse(16, id="pulse-1"), 200)
+    assert priority(desk) == queued_patients.LIVE
+
+
+async def test_a_posted_correction_does_not_wait_if_its_json_has_a_space_before_each_colon(desk):
+    log_in(desk, is_service=True)
+    correction = desk.pulse(16) | {"status": "corrected"}
+    await desk.send("POST", "Observation", json.dumps(correction, separators=(",", " : ")).encode(), 201)
     assert priority(desk) == queued_patients.LIVE
