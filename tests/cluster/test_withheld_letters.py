@@ -13,6 +13,7 @@ import pytest
 from consilium import sdk
 from consilium.appkit.cli.inputs import open_wallet
 from consilium.appkit.cli.patient_lists import patients_in
+from consilium.appkit.policy.roles import REVIEWER
 from consilium.client import patient_requests
 from consilium.client.operations.consent.consent import grant_provisions
 from consilium.client.operations.network.history import records_of
@@ -205,6 +206,16 @@ async def test_a_patient_without_a_phone_releases_one_letter_at_the_desk(reserve
             await expect_state(lee, path, "blocked")
             reply = await desk.put(release_path, form | {"record": (await lee.get(path)).json["record"]})
             assert "letters.not_releasable" in reply.text
+
+            # After a merge, the desk finds her letters under the surviving registration.
+            survivor = (await sides.sending.patient("Ada", "Quillon", birthDate="1961-04-12")).hex()
+            registrar = await sides.sending.person("Noor", "clinician", REVIEWER)
+            merge = {"survivor": survivor, "retired": patient, "reason": "She is one person."}
+            reply = await registrar.post("/staff/merges", merge, headers={"Access-Reason": "Duplicate"})
+            assert reply.status in (200, 201), reply.text
+            survivors_path = f"/staff/sharing/{survivor}/letters"
+            assert other["id"] in [view["id"] for view in (await desk.get(survivors_path)).json["letters"]]
+            assert (await desk.delete(f"{survivors_path}/{other['id']}")).status == 200
 
 
 async def test_a_shortened_copy_reaches_the_addressee_and_follows_its_original(reserved_port):

@@ -28,7 +28,7 @@ MERGED_ONLY = {
         /apps/devices/patients/{patient}/trends /apps/messages/threads/search /apps/visit/appointments
         /staff/desk/visit/appointments /fhir/Patient/{patient}/$health-cards-issue
         /apps/vaccination/patients/{patient}/cards /apps/vaccination/patients/{patient}/cards/file
-        /apps/vaccination/patients/{patient}/doses /apps/prescription/refills
+        /apps/vaccination/patients/{patient}/doses /apps/prescription/refills /staff/sharing/{patient}/letters
     """,
 }
 ONE_ACCOUNT = {
@@ -44,7 +44,7 @@ ONE_ACCOUNT = {
 UNOBSERVED = {
     "The sample data gives both accounts the same answer.": """
         /apps/visit/encounters/open /fhir/Patient/{patient}/Condition /fhir/PlanDefinition/hypertension/$apply
-        /fhir/CoverageEligibilityRequest/$submit /staff/sharing/{patient}
+        /fhir/CoverageEligibilityRequest/$submit /staff/sharing/{patient} /staff/copies/{patient}
     """,
 }
 NOT_CALLED = {
@@ -66,7 +66,7 @@ NOT_CALLED = {
         /apps/visit/appointments /apps/visit/appointments/{id}/check-in /apps/visit/visits /apps/visit/walk-ins
         /staff/deaths/{patient}/attestation /staff/deaths/{patient}/reversal /staff/moves/{patient}
         /cds-services/care-plans/Patient/{id}/reminders /staff/filing/{patient}
-        /staff/sharing/{patient}/choice /staff/sharing/{patient}/answers
+        /staff/sharing/{patient}/choice /staff/sharing/{patient}/answers /staff/sharing/{patient}/letters/{letter}
         /staff/matches/{patient}/{other} /staff/matches/{patient}/{other}/undo
     """,
 }

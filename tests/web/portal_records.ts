@@ -7,7 +7,7 @@ import type { Draft } from "../../web/portal/uploads/draft.ts";
 import { MEASUREMENTS } from "../../web/portal/uploads/measurements.ts";
 
 // The builders' other imports need a browser, so each name that they import becomes a function that returns a text.
-const BUILDERS = /\/(resources|reports|measurements|draft|new-entry|allergy-confirmation)\.ts$/;
+const BUILDERS = /\/(resources|reports|measurements|draft|new-entry|vital-signs|code-suggestions|allergy-confirmation)\.ts$/;
 registerHooks({
   resolve(name, context, next) {
     if (!context.parentURL?.includes("/web/portal/") || BUILDERS.test(name) || name.startsWith("../../")) return next(name, context);
@@ -35,9 +35,11 @@ const shift = { practitioner: id, name: "Dr Lee", session: { identity: id }, who
 const patient = { reference: `Patient/${id}` };
 const entryValues = {
   ...values, measurement: "pressure", unit: "mm[Hg]", test: "4548-4", priority: "urgent", reason: "Thirst", specialty: "Cardiology",
+  pulse: "72", breathing: "14", oxygen: "97", temperature: "37", weight: "70", height: "170", glucose: "90",
   substance: "Latex", reaction: "Hives", criticality: "high", diagnosis: "Asthma", certainty: "provisional",
 };
-const entries = Object.values(KINDS).map((kind) => ({ ...kind.resource(entryValues, patient, authorOf(shift), new Date().toISOString()), identifier: newIdentifier() }));
+const entries = Object.values(KINDS).flatMap((kind) => kind.resource(entryValues, patient, authorOf(shift), new Date().toISOString()))
+  .map((resource) => ({ ...resource, identifier: newIdentifier() }));
 const staffRecords = [
   ...entries,
   ...addressed(shift, entries[1] as never, { performer: [{ display: "North" }] } as never, "Please see her.").filter(({ resourceType }) => resourceType !== "Task"),

@@ -11,8 +11,8 @@ import { t } from "./texts.ts";
 
 const REFERENCE_CHARS_MAX = 200;
 
-type DeskLetter = Letter & Record<"is_released" | "can_release" | "can_revoke", boolean>;
-type Listing = { letters: DeskLetter[]; is_managed: boolean };
+type DeskLetter = Letter & Record<"is_managed" | "is_released" | "can_release" | "can_revoke", boolean>;
+type Listing = { letters: DeskLetter[] };
 
 /** Names an addressee as the letter does, together with the institution at which the ledger has him. */
 export const addresseeText = ({ session }: Shift, { addressee_name: name, addressee, member }: Letter): string => {
@@ -71,7 +71,7 @@ class LetterDesk extends Part {
     print();
   }
 
-  #letter(letter: DeskLetter, isManaged: boolean): unknown {
+  #letter(letter: DeskLetter): unknown {
     const values = { addressee: addresseeText(this.shift, letter), sender: sourceName(this.shift.session, this.shift.institution), date: new Date(letter.sent_ms) };
     const path = `${this.#path}/${letter.id}`;
     const ownState = letter.is_released ? "released" : letter.state === "released" ? "withheld" : letter.state;
@@ -84,14 +84,14 @@ class LetterDesk extends Part {
       submit: (given, key) => this.#after(this.#api.put(path, { record: letter.record, reference: given.text("reference") }, key)),
     }, letter.id);
     return html`<div>${this.letterId ? nothing : html`<p><b>${t("letters.parties", values)}</b></p><p role="status">${t(`letters.state.${state}`, values)}</p>`}
-      ${letter.can_release ? releaseForm() : isWanted ? html`<p>${t(isManaged ? "refused.letters.not_releasable" : "letters.desk.portal")}</p>` : nothing}
+      ${letter.can_release ? releaseForm() : isWanted ? html`<p>${t(letter.is_managed ? "refused.letters.not_releasable" : "letters.desk.portal")}</p>` : nothing}
       ${letter.can_revoke ? actionButton({ label: t("letters.desk.revoke"), subject: values.addressee, run: (key) => this.#after(this.#api.delete(path, key)) }) : nothing}</div>`;
   }
 
   override render(): unknown {
     const letters = this.listing?.letters.filter(({ id }) => id === (this.letterId ?? id)) ?? [];
     return html`<cs-refusal .error=${this.error} .retry=${() => this.#load()}></cs-refusal>
-      ${letters.length > 0 ? html`<section class="card"><h3>${t("letters.desk")}</h3>${letters.map((letter) => this.#letter(letter, this.listing!.is_managed))}</section>` : nothing}`;
+      ${letters.length > 0 ? html`<section class="card"><h3>${t("letters.desk")}</h3>${letters.map((letter) => this.#letter(letter))}</section>` : nothing}`;
   }
 }
 customElements.define("cs-letter-desk", LetterDesk);

@@ -21,6 +21,7 @@ from consilium.contracts.kernel.classes import NAMES
 from consilium.database import addressed_letters
 from consilium.database.addressed_letters import AddressedLetter, SignedForm
 from consilium.database.inbox import Item, Part
+from consilium.database.people import People
 from consilium.formats.fhir.patient_details import name_of
 from consilium.gateway.applications.context import Services
 from consilium.gateway.core import request_facts
@@ -73,6 +74,7 @@ class LetterRoutes:
         self._access = access
         self._visibility = visibility
         self._permits = ReceptionPermits(services.session, services.database)
+        self._people = People(services.session, services.database)
         self._table = table_of(services.database.config)
 
     def routes(self) -> list[web.RouteDef]:
@@ -151,26 +153,34 @@ class LetterRoutes:
     # --- the desk ---
 
     async def _list(self, request: web.Request) -> web.Response:
-        _, account = await self._admit(request)
+        _, accounts = await self._admit(request)
 
         def load() -> list[AddressedLetter]:
             with self._database.read() as transaction:
-                letters = addressed_letters.of_patient(transaction, account)
+                letters = [
+                    letter
+                    for account in accounts
+                    for letter in addressed_letters.of_patient(transaction, account)
+                ]
+            letters.sort(key=lambda letter: -letter.sent_ms)
             return [letter for letter in letters if letter.needs_remedy][:LISTED_LETTERS_MAX]
 
         letters = await self._database.query(load)
-        is_managed = bool(letters) and await self._permits.wallet(account) is not None
+        owners = {letter.patient for letter in letters}
+        managed_accounts = {account for account in owners if await self._permits.wallet(account)}
         views = await self._database.query(self._describe, letters)
         for letter, view in zip(letters, views, strict=True):
+            is_managed = view["is_managed"] = letter.patient in managed_accounts
             granted = await releases.releases_of(self._session, letter)
             is_released = releases.is_released(letter, granted)
             is_wanted = letter.state not in ("readable", "unshared", "blocked", "ended") and not is_released
             view["is_released"] = is_released
             view["can_release"] = is_managed and is_wanted and granted.next_id is not None
             view["can_revoke"] = is_managed and bool(granted.active_ids)
-        declare("Patient", account)
-        request_facts.report_access(source=LOG_SOURCE, read=[account] if letters else [])
-        return private_json_response({"letters": views, "is_managed": is_managed})
+        for account in {accounts[0], *owners}:
+            declare("Patient", account)
+        request_facts.report_access(source=LOG_SOURCE, read=sorted(owners))
+        return private_json_response({"letters": views})
 
     async def _release(self, request: web.Request) -> web.Response:
         requester, letter, patient = await self._at_desk(request)
@@ -195,17 +205,19 @@ class LetterRoutes:
         await self._access.record(requester, description, letter.patient)
         return private_json_response({})
 
-    async def _admit(self, request: web.Request) -> tuple[FhirRequester, bytes]:
+    async def _admit(self, request: web.Request) -> tuple[FhirRequester, list[bytes]]:
+        """Return the staff member, and the patient's account followed by those that are merged with it."""
         requester = await self._access.authenticate(request)
         account = bytes.fromhex(request.match_info["patient"])
         await self._access.require_patient(requester, account)
-        return requester, account
+        merged = (await self._people.stored_graph([account])).person(account).merged
+        return requester, list(dict.fromkeys((account, *merged)))
 
     async def _at_desk(self, request: web.Request) -> tuple[FhirRequester, AddressedLetter, Session]:
-        (requester, account), letter = await self._admit(request), await self._find(request)
-        if letter.patient != account:
+        (requester, accounts), letter = await self._admit(request), await self._find(request)
+        if letter.patient not in accounts:
             raise _not_found_error()
-        return requester, letter, await self._permits.patient_session(account)
+        return requester, letter, await self._permits.patient_session(letter.patient)
 
     async def _find(self, request: web.Request) -> AddressedLetter:
         def find() -> AddressedLetter | None:
