@@ -16,7 +16,7 @@ from consilium.client.certified_state import judge_in_rounds
 from consilium.client.discovery.permissions import general_compartment
 from consilium.client.rpc import EventAt
 from consilium.client.session import Session
-from consilium.contracts.access import consent, treatment
+from consilium.contracts.access import consent, delegation, treatment
 from consilium.contracts.access.decision import Question, decide
 from consilium.contracts.access.facts import gather
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -34,7 +34,7 @@ HORIZON_MS: Final = 2**47
 EXTENSIONS_MAX: Final = 8
 _BOOKMARK: Final = "access bookmark"
 _EVENTS: Final = (
-    *(consent.GRANTED, consent.REVOKED, treatment.ATTESTED, treatment.ENDED),
+    *(consent.GRANTED, consent.REVOKED, delegation.PASSED_ON, treatment.ATTESTED, treatment.ENDED),
     *(choices.CHOSEN, preferences.CHANGED, takeover.COMPLETED),
     records.COMPLETED,  # A new record can start or end a following.
 )

@@ -12,7 +12,7 @@ import sqlalchemy as sa
 
 from consilium.client.rpc import EventAt
 from consilium.client.session import Session
-from consilium.contracts.access import consent, treatment
+from consilium.contracts.access import consent, delegation, treatment
 from consilium.contracts.people import choices, preferences
 from consilium.contracts.writing import corrections
 from consilium.database import Database, DatabaseTransaction, care_plans, following, inbox
@@ -22,7 +22,10 @@ from consilium.gateway.subscriptions import topics
 
 _ACCESS_KINDS: Final = tuple(
     kind.name
-    for kind in (consent.GRANTED, consent.REVOKED, treatment.ATTESTED, choices.CHOSEN, preferences.CHANGED)
+    for kind in (
+        *(consent.GRANTED, consent.REVOKED, delegation.PASSED_ON, treatment.ATTESTED),
+        *(choices.CHOSEN, preferences.CHANGED),
+    )
 )
 _TABLES: Final = (following.FOLLOWERS, care_plans.PATIENTS, inbox.ITEMS, inbox.CHECKS)
 _PATIENT: Final = sa.bindparam("of", type_=sa.LargeBinary)
