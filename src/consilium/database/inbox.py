@@ -218,7 +218,7 @@ class Check(msgspec.Struct, frozen=True):
     Without either, the gateway only looks for changes to the records in the patient's items. `name` makes it unique.
     With `asks_access`, the record is a sensitive order, and the gateway asks the patient for access to its result.
     `missed` has the records that the follower `audience` could not read, and that a new consent may open.
-    With `missed_compartments`, they are not tried again with each new record, but only after a read in one of those.
+    If new records cover all `missed_compartments`, the missed ones are tried again only after a read in one of those.
     `height` is the block that completed the bundle or corrected a record, so that earlier ones need no search.
     """
 

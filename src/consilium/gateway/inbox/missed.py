@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from consilium.client.operations.network.history import RecordLine
 from consilium.database.inbox import Check
 from consilium.gateway.inbox.reader import Situation, audiences_of
 from consilium.gateway.inbox.reading import Reading
+from consilium.gateway.inbox.related_records import compartments_of
 from consilium.ingest.matching.following_events import NEWS_MS_MAX
 
 MISSED_RECORDS_MAX: Final = 500
@@ -42,7 +42,7 @@ def _missed_check(
     )
     missed_ids, compartments = (
         [line.record for line in recent_lines],
-        set(map(_compartments_of, recent_lines)),
+        set(map(compartments_of, recent_lines)),
     )
     newest_ms = recent_lines[-1].anchored_ms if recent_lines else 0
     is_due = bool(read_ids) and reading is not None and reading.colleague_may_read_rest
@@ -55,7 +55,7 @@ def _missed_check(
             compartments.update(earlier.missed_compartments)
             # A new role can open records without any event on the ledger.
             is_due |= any(
-                _compartments_of(lines[record_id]) in earlier.missed_compartments for record_id in read_ids
+                compartments_of(lines[record_id]) in earlier.missed_compartments for record_id in read_ids
             )
     if not missed_ids:
         return None
@@ -67,7 +67,3 @@ def _missed_check(
         missed=tuple(missed_ids[-MISSED_RECORDS_MAX:]),
         missed_compartments=() if is_due else tuple(sorted(compartments)),
     )
-
-
-def _compartments_of(line: RecordLine) -> bytes:
-    return b"".join((line.compartment, *line.also))

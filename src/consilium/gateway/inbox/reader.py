@@ -36,7 +36,7 @@ from consilium.gateway.gate.gate import Gate
 from consilium.gateway.inbox import corrected_files, link_search
 from consilium.gateway.inbox.delivery import WRITER, answers, named_order_ids, named_orders
 from consilium.gateway.inbox.reading import Audience, NewRecord, Reading
-from consilium.gateway.inbox.related_records import RelatedRecords
+from consilium.gateway.inbox.related_records import RelatedRecords, compartments_of
 from consilium.gateway.inbox.roster import Roster
 from consilium.gateway.inbox.visibility import ANY_TYPE, roles_allow
 from consilium.gateway.queued.access import QueuedAccess, hidden_among
@@ -168,6 +168,23 @@ def _awaited_ids(situation: Situation) -> set[bytes]:
         *(record_id for order in orders for record_id in order.records),
         *(answer.record for order in orders for answer in order.answers),
         *(part.record for item in situation.items for part in item.parts if part.change == "outdated"),
+    }
+
+
+def _missed_ids_to_retry(situation: Situation) -> set[bytes]:
+    """Return the missed records, unless the new records will show whether all their compartments have opened.
+
+    A new role, or a consent that starts later, opens a compartment without any event on the ledger.
+    """
+    bundle_ids = {check.bundle for check in situation.checks}
+    new_compartments = {
+        compartments_of(line) for line in situation.lines.values() if line.bundle in bundle_ids
+    }
+    return {
+        record_id
+        for check in situation.checks
+        if not new_compartments.issuperset(check.missed_compartments)
+        for record_id in check.missed
     }
 
 
@@ -336,7 +353,7 @@ class NoticeReader:
                 )
 
         situation = await self._database.query(load)
-        await related.add(_awaited_ids(situation))
+        await related.add(_awaited_ids(situation) | _missed_ids_to_retry(situation))
         return situation
 
     async def read(self, situation: Situation, audience: Audience) -> Reading | None:

@@ -27,6 +27,11 @@ RECENT_BLOCKS: Final = 32
 """How many blocks are searched for the records of a check that names no block."""
 
 
+def compartments_of(line: RecordLine) -> bytes:
+    """Return a record's compartments as one value, in the form of `Check.missed_compartments`."""
+    return b"".join((line.compartment, *line.also))
+
+
 class RelatedRecords:
     """Some of a patient's records, each with all its versions. `lines` only grows once `load` has filled it."""
 

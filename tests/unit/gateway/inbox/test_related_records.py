@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,10 +13,12 @@ from consilium.client.operations.charts import erasure
 from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records import corrections, records
 from consilium.client.operations.records.records import Payload
-from consilium.contracts.kernel.classes import GENERAL
+from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
 from consilium.contracts.writing.corrections import VERSIONS_MAX
+from consilium.database import following, inbox
 from consilium.database.inbox import Check
 from consilium.gateway.inbox import related_records
+from consilium.gateway.inbox.reader import NoticeReader
 from consilium.gateway.inbox.related_records import RelatedRecords
 from consilium.testkit.memory.network import network
 
@@ -123,3 +126,33 @@ async def test_further_records_are_added_when_they_are_needed():
         assert related.lines.keys() == {order_id, result_id}
         await related.add_all()
         assert related.lines.keys() == {order_id, letter_id, result_id}
+
+
+@pytest.mark.parametrize("has_news_in_compartment", [False, True])
+async def test_a_missed_record_is_tried_again_unless_a_new_record_tests_its_compartment(
+    database, has_news_in_compartment
+):
+    async def person(patient):
+        return SimpleNamespace(accounts=[patient])
+
+    for schema in (following.SCHEMA, inbox.SCHEMA):
+        database.prepare(schema)
+    async with network() as care:
+        class_map = await records.class_map_from(care.patient, care.petra)
+        restricted_result = replace(RESULT, compartments=(class_map.compartment(RESTRICTED),))
+        _, (missed_id,) = await anchor(care, restricted_result)
+        (line,) = await records_of(care.rpc, care.petra.identity)
+        missed = Check(
+            care.petra.identity,
+            "missed",
+            line.anchored_ms,
+            audience="doctor",
+            missed=(missed_id,),
+            missed_compartments=(line.compartment,),
+        )
+        check, _ = await anchor(care, RESULT, *[restricted_result] * has_news_in_compartment)
+        await care.catch_up()
+        reader = NoticeReader(care.north, database, SimpleNamespace(person=person), None, None, None, None, 0)
+        situation = await reader.situation(check.patient, [missed, check])
+        assert situation.missed_ids("doctor") == (set() if has_news_in_compartment else {missed_id})
+        assert not situation.related.is_whole_chart
