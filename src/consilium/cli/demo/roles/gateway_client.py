@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Mapping
+from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import parse_qsl, quote, urlsplit
 
@@ -17,10 +18,13 @@ from consilium.gateway.core.purpose import REASON_HEADER
 from consilium.gateway.smart.clients import PORTAL, PORTAL_SCOPE
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import stopwatch_s
+from consilium.runtime.retry import Retry
 
 REQUEST_TIMEOUT: Final = aiohttp.ClientTimeout(total=120)
 TOKEN_MARGIN_S: Final = 60
 """The client logs in again this long before its token expires."""
+WHILE_BUSY: Final = Retry(first_s=1.0, max_s=5.0, within_s=30.0)
+"""On a busy computer, a gateway asks its client to repeat a request until it has read a chart's queued records."""
 ERROR_BYTES_MAX: Final = 600
 
 _encode = msgspec.json.Encoder(decimal_format="number").encode
@@ -56,9 +60,15 @@ class GatewayClient:
         if body is not None:
             headers["Content-Type"] = content_type
         data = body if body is None or isinstance(body, bytes) else _encode(body)
-        async with self._http.request(method, self._gateway + path, data=data, headers=headers) as response:
-            content = await _read_or_raise(response)
-            return msgspec.json.decode(content) if content and "json" in response.content_type else content
+
+        async def send() -> aiohttp.ClientResponse:
+            response = await self._http.request(method, self._gateway + path, data=data, headers=headers)
+            await response.read()
+            return response
+
+        response = await WHILE_BUSY.poll(send, lambda reply: reply.status != HTTPStatus.SERVICE_UNAVAILABLE)
+        content = await _read_or_raise(response)
+        return msgspec.json.decode(content) if content and "json" in response.content_type else content
 
     async def _log_in(self) -> None:
         verifier = secrets.token_urlsafe(48)
