@@ -36,6 +36,8 @@ RATIO_MAX: Final = 3
 FULL_BACKUP: Final = "backup.full"
 """The only row to which RATIO_MAX does not apply, because a first backup must copy everything."""
 ROUNDS: Final = 3
+IDLE_MS_MAX: Final = 150
+"""The CPU time in one second below which the hospital counts as idle."""
 PAGES: Final = {
     "search.name": "doctor GET /fhir/Patient?family=Alvarez&birthdate=1968-04-12",
     "search.number": "doctor GET /fhir/Patient?identifier={identifier}",
@@ -129,7 +131,12 @@ class _Region:
         """Start the gateway, wait until the nodes have filled their caches, and return the node's CPU milliseconds."""
         await self._hospital.start_gateway()
         await region_network.wait_until_warm(self._hospitals)
-        return probe.tree_cpu_s(_pids(self._hospital)["node"]) * 1e3
+        node_ms = probe.tree_cpu_s(_pids(self._hospital)["node"]) * 1e3
+        # The gateway's jobs first work through the generated history, which would count towards every request.
+        second = partial(_cpu_ms, [self._hospital], partial(asyncio.sleep, 1), self._repeats)
+        if await region_network.WARMING.poll(second, lambda cost_ms: cost_ms < IDLE_MS_MAX) >= IDLE_MS_MAX:
+            raise RuntimeError("the hospital's background work does not end")
+        return node_ms
 
     async def pages(self) -> Costs:
         """Measure an idle second, and then each page after one request that loads its code and fills its caches."""
