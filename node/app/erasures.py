@@ -20,7 +20,7 @@ from consilium.database import (
     referrals,
 )
 from consilium.database.exchange import registrations, schema as exchange_schema
-from consilium.gateway.writes.store import WriteStore
+from consilium.gateway.protocols.writes.store import WriteStore
 from consilium.ingest import identity_erasure, review_erasure
 from consilium.node.app.retention_expiry import retention_ends
 from consilium.storage.chain import ChainStore

@@ -22,7 +22,7 @@ from consilium.runtime.clock import monotonic_s
 from consilium.runtime.threads import Bulkhead
 
 if TYPE_CHECKING:
-    from consilium.gateway.audit.spool import Spool
+    from consilium.gateway.protocols.audit.spool import Spool
 
 SPOOL_PREFIX: Final = "lookup"
 """Marks the files in the audit spool that the node can store itself. A gateway in its folder stores them too."""
@@ -123,7 +123,7 @@ class PatientTables:
     def save_reads(self, reads: list[tuple[bytes, StaffRead]]) -> None:
         """Add entries to patients' logs of staff's reads. If that fails, the audit spool keeps a copy for a restart."""
         from consilium.database import staff_reads
-        from consilium.gateway.audit.spool import Parcel, Spool
+        from consilium.gateway.protocols.audit.spool import Parcel, Spool
 
         if not reads and not self._open_database.was_created:
             return

@@ -13,21 +13,21 @@ if TYPE_CHECKING:
 
 def list_clients(database: Database) -> list[dict[str, Any]]:
     """Return the registered applications, without the digests of their secrets. This blocks."""
-    from consilium.gateway.smart.client_registry import Clients
+    from consilium.gateway.protocols.smart.client_registry import Clients
 
     return Clients(database).listing()
 
 
 def list_staff(database: Database) -> list[dict[str, Any]]:
     """Return the staff's logins, without their keys. This blocks."""
-    from consilium.gateway.smart.store import Store
+    from consilium.gateway.protocols.smart.store import Store
 
     return Store(database, wall_ms).staff_listing()
 
 
 def roles_of(database: Database, practitioner: bytes) -> Assignment:
     """Return a practitioner's roles. This blocks."""
-    from consilium.gateway.applications.roles import StaffRoles
+    from consilium.gateway.protocols.applications.roles import StaffRoles
 
     return StaffRoles(database).assignment(practitioner)
 
@@ -36,8 +36,8 @@ def is_gateway_key(
     database: Database, practitioner: bytes, key: bytes, time_ms: int, *, is_permanent: bool
 ) -> bool:
     """Return whether a key is one with which the gateway signs for a practitioner. This blocks."""
-    from consilium.gateway.smart.staff_keys import permanent_wallets
-    from consilium.gateway.smart.store import Store
+    from consilium.gateway.protocols.smart.staff_keys import permanent_wallets
+    from consilium.gateway.protocols.smart.store import Store
 
     store = Store(database, lambda: time_ms)
     if any(session_key.key == key for session_key in store.shifts(practitioner)):

@@ -21,7 +21,7 @@ from statistics import fmean
 from typing import Final, NamedTuple
 
 from consilium.client.crypto import stream, texts
-from consilium.gateway.writes.filed_entries import batch_start_ms
+from consilium.gateway.protocols.writes.filed_entries import batch_start_ms
 
 HOUR_MS: Final = 3_600_000
 HOURS: Final = 100

@@ -24,7 +24,7 @@ EXCEPTIONS = {
     ),
     "The entries are a result that lists the most recent items in order. Nothing computes them again.": (
         "applications/agreements/client/queries.py",
-        "gateway/connector/submission.py",
+        "gateway/protocols/connector/submission.py",
     ),
     "The entries are measurements in progress, which must stay in the order of their start.": (
         "node/rpc/latency.py",
@@ -33,7 +33,7 @@ EXCEPTIONS = {
         "ingest/managed_accounts.py",
     ),
     "The fullest requester's chart is evicted first, and each eviction updates an index and the polling counts.": (
-        "gateway/charts/cache.py",
+        "gateway/shared/charts/cache.py",
     ),
     "The parser reads this dictionary of eight segments for every field, so it needs a plain lookup.": (
         "ingest/readers/hl7v2/syntax/segments.py",

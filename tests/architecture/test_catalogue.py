@@ -149,7 +149,7 @@ def test_a_module_only_raises_codes_that_are_declared_when_it_is_imported() -> N
 def test_the_error_code_scan_counts_raised_codes_and_ignores_compared_ones() -> None:
     source = 'code = "mllp.too_large" if error.code == "gateway.denied" else "rpc.busy"'
     assert _package_codes_in(ast.parse(source)) == {"mllp.too_large"}
-    assert _loads("consilium.gateway.mllp", "consilium.gateway.errors")
+    assert _loads("consilium.gateway.protocols.mllp", "consilium.gateway.errors")
     assert not _loads("consilium.cli.start", "consilium.gateway.errors")
 
 

@@ -9,16 +9,16 @@ ALLOWED = {
     "client/events.py": "It implements the cursor.",
     "client/operations/network/history.py": "It defines the released name `certified_events_of`.",
     "client/rpc/batching.py": "It passes its callers' requests on, and stores no position.",
-    "gateway/charts/watcher.py": "A revocation closes charts without waiting for the next block.",
-    "gateway/charts/listing.py": "It reads one certified block's anchors, and stores no position.",
+    "gateway/shared/charts/watcher.py": "A revocation closes charts without waiting for the next block.",
+    "gateway/shared/charts/listing.py": "It reads one certified block's anchors, and stores no position.",
     "applications/accounts/client/queries.py": "A binary search reads single events.",
     "applications/accounts/client/statements.py": "It reads the time of the oldest event.",
     "applications/prescription/client/queries.py": "Each move of a token has another subject.",
     "applications/trials/client/recruiting.py": "A binary search reads single events, and no position is stored.",
     "applications/vaccination/client.py": "It lists one certificate's events and stores no position.",
-    "gateway/oversight/event_scan.py": "It reads a period for one response, and stores no position.",
-    "gateway/oversight/explorer.py": "It displays one page of events.",
-    "gateway/oversight/feed.py": "A binary search reads single events.",
+    "gateway/workflows/oversight/event_scan.py": "It reads a period for one response, and stores no position.",
+    "gateway/workflows/oversight/explorer.py": "It displays one page of events.",
+    "gateway/workflows/oversight/feed.py": "A binary search reads single events.",
 }
 
 

@@ -97,8 +97,11 @@ def small_house(tmp_path: Path) -> Path:
         folder = tmp_path / "consilium" / name
         folder.mkdir()
         (folder / "__init__.py").touch()
-    for name in ("charts", "connector", "mllp", "rest", "search", "writes"):
-        (tmp_path / "consilium" / "gateway" / f"{name}.py").touch()
+    for name in (*CONTRACTS["feeds"]["source_modules"], *CONTRACTS["feeds"]["forbidden_modules"]):
+        module = tmp_path.joinpath(*name.split(".")).with_suffix(".py")
+        module.parent.mkdir(exist_ok=True)
+        module.with_name("__init__.py").touch()
+        module.touch()
     for name in (*CONTRACTS["kernel"]["source_modules"], *CONTRACTS["kernel"]["forbidden_modules"]):
         folder = tmp_path.joinpath(*name.removesuffix(".*").split("."))
         folder.mkdir(exist_ok=True)

@@ -6,32 +6,35 @@ STARTS_TASKS = {
     "It runs the jobs.": ("app/running_jobs.py",),
     "It is a declared job, whose tasks end with it.": (
         "app/recorder_supervisor.py",
-        "charts/watcher.py",
-        "subscriptions/sender.py",
+        "shared/charts/watcher.py",
+        "protocols/subscriptions/sender.py",
     ),
     "It is the main work of a child process, or supervises one.": (
         "app/recorder_process.py",
         "app/worker_process.py",
         "app/workers/supervisor.py",
     ),
-    "It accepts connections.": ("app/workers/listener.py", "mllp/listener.py"),
+    "It accepts connections.": ("app/workers/listener.py", "protocols/mllp/listener.py"),
     "A request starts the task, and a request gets its result.": (
         "app/health.py",
-        "audit/trail.py",
-        "bulk/export/jobs.py",
-        "charts/cache.py",
-        "charts/openings.py",
-        "consent/accounting.py",
-        "dicomweb/batches.py",
-        "queued/previews.py",
-        "smart/session_keys.py",
+        "protocols/audit/trail.py",
+        "protocols/bulk/export/jobs.py",
+        "shared/charts/cache.py",
+        "shared/charts/openings.py",
+        "protocols/consent/accounting.py",
+        "protocols/dicomweb/batches.py",
+        "shared/queued/previews.py",
+        "protocols/smart/session_keys.py",
     ),
 }
 REPEATS_WORK = {
-    "It is a declared service with an error policy of its own.": ("audit/feed.py", "charts/watcher.py"),
+    "It is a declared service with an error policy of its own.": (
+        "protocols/audit/feed.py",
+        "shared/charts/watcher.py",
+    ),
     "It is the main work of its process, or that process's heartbeat.": (
         "app/worker_process.py",
-        "connector/sync_loop.py",
+        "protocols/connector/sync_loop.py",
     ),
 }
 

@@ -26,7 +26,7 @@ EXCEPTIONS = {
         "database/jobs/work_queue.py:run",
         "gateway/app/recorder_process.py:_report",
         "gateway/app/recorder_supervisor.py:_send",
-        "gateway/subscriptions/sender.py:run",
+        "gateway/protocols/subscriptions/sender.py:run",
         "node/consensus/forks.py:run",
         "node/consensus/joining.py:run",
         "node/custody/envelope_repair.py:_work",

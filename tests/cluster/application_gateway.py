@@ -25,8 +25,8 @@ from consilium.client.wallet import Wallet
 from consilium.config.loader import toml_of
 from consilium.config.portal_address import addresses
 from consilium.contracts.people.identity import IDENTITIES
-from consilium.gateway.applications.settings import SETTINGS_FILE
-from consilium.gateway.smart.clients import PORTAL, PORTAL_SCOPE
+from consilium.gateway.protocols.applications.settings import SETTINGS_FILE
+from consilium.gateway.protocols.smart.clients import PORTAL, PORTAL_SCOPE
 from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import Endpoint, endpoint_of, gateway_command

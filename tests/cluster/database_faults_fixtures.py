@@ -2,7 +2,7 @@
 
 import asyncio
 
-from consilium.gateway.mllp.frames import framed
+from consilium.gateway.protocols.mllp.frames import framed
 
 
 async def acknowledgement(port, text):

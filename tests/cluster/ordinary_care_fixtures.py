@@ -20,10 +20,10 @@ from consilium.client.wallet import Wallet
 from consilium.config.portal_address import addresses
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.records.records import RECORDS
-from consilium.gateway.smart.clients import PORTAL, PORTAL_SCOPE
+from consilium.gateway.protocols.smart.clients import PORTAL, PORTAL_SCOPE
 from tests.cluster.application_gateway import LOCAL_POLL, Gateway
 from tests.cluster.endpoint import endpoint_of
-from tests.unit.gateway.smart.hospital import Provider, serving
+from tests.unit.gateway.protocols.smart.hospital import Provider, serving
 
 HOSPITAL, PRACTICE = 0, 1
 SODIUM = "2951-2^Sodium^LN"

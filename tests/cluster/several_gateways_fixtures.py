@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import aiohttp
 from authlib.oauth2.rfc7636 import create_s256_code_challenge
 
-from tests.unit.gateway.smart.hospital import BACK, back
+from tests.unit.gateway.protocols.smart.hospital import BACK, back
 
 SITE = "http://127.0.0.1:1"
 """The public address. `Balancer` replaces it with a gateway's address, so nothing connects to it."""

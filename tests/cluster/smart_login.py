@@ -5,7 +5,7 @@ import secrets
 import aiohttp
 from authlib.oauth2.rfc7636 import create_s256_code_challenge
 
-from tests.unit.gateway.smart.hospital import BACK, back
+from tests.unit.gateway.protocols.smart.hospital import BACK, back
 
 
 async def log_in(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from consilium.gateway.subscriptions import requests, topics
+from consilium.gateway.protocols.subscriptions import requests, topics
 from tests.cluster.endpoint import Endpoint
 
 

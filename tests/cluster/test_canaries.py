@@ -21,7 +21,7 @@ from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records
 from consilium.client.operations.records.records import class_map_from
 from consilium.client.wallet import Wallet
-from consilium.gateway.consent.intake import take_consent
+from consilium.gateway.protocols.consent.intake import take_consent
 from consilium.ingest.consent.fhir_import import Known
 from consilium.ingest.payloads import prepare
 from consilium.ingest.validation.bundle import parse_bundle

@@ -15,8 +15,8 @@ from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.simulated_clock import clock_environment
 from consilium.database.backends import _ADVISORY_LOCKS
-from consilium.gateway.bulk.wards.list_store import PatientListStore
-from consilium.gateway.subscriptions import requests, topics
+from consilium.gateway.protocols.bulk.wards.list_store import PatientListStore
+from consilium.gateway.protocols.subscriptions import requests, topics
 from consilium.runtime.net.ports import reserve_port
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.database_faults_fixtures import acknowledgement
@@ -24,8 +24,8 @@ from tests.cluster.endpoint import endpoint_at, gateway_command
 from tests.cluster.fhir_endpoint_fixtures import HOSPITAL, Ward
 from tests.cluster.several_gateways_fixtures import FHIR, SITE, Balancer, create, log_in, result
 from tests.unit.cli.node.database_fixtures import diagnosed
-from tests.unit.gateway.smart.hospital import BACK, Provider, serving
-from tests.unit.gateway.subscriptions.desk import hook
+from tests.unit.gateway.protocols.smart.hospital import BACK, Provider, serving
+from tests.unit.gateway.protocols.subscriptions.desk import hook
 from tests.unit.ingest.readers.hl7v2 import messages
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400), pytest.mark.extended]

@@ -26,7 +26,7 @@ from consilium.cli.main import app
 from consilium.client.operations.records import corrections
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.gateway.core.purpose import PURPOSE_HEADER
+from consilium.gateway.shared.core.purpose import PURPOSE_HEADER
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL, RECORD_NUMBERS, Caller, gateway_of
 from tests.cluster.emergencies import employ

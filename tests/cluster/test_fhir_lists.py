@@ -11,7 +11,7 @@ import pytest
 
 from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.gateway.bulk.match.network_match import CARD_SYSTEM
+from consilium.gateway.protocols.bulk.match.network_match import CARD_SYSTEM
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.cluster.endpoint import Endpoint, endpoint_of

@@ -8,14 +8,14 @@ from fhirpy.base.exceptions import OperationOutcome, ResourceNotFound
 
 from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.gateway.subscriptions import requests, topics
+from consilium.gateway.protocols.subscriptions import requests, topics
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_of
 from tests.cluster.fhir_endpoint_fixtures import CLINIC, DAY_MS, HOSPITAL, Ward
 from tests.cluster.fhir_senders_fixtures import export
 from tests.cluster.fhir_writing_fixtures import anchored, send
-from tests.unit.gateway.subscriptions.desk import hook
-from tests.unit.gateway.writes.desk import MRN, person, pulse
+from tests.unit.gateway.protocols.subscriptions.desk import hook
+from tests.unit.gateway.protocols.writes.desk import MRN, person, pulse
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

@@ -18,7 +18,7 @@ from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.desk import Desk
 from tests.cluster.endpoint import endpoint_of
 from tests.cluster.fhir_writing_fixtures import WITHIN_S, anchored, send
-from tests.unit.gateway.writes.desk import person, pulse
+from tests.unit.gateway.protocols.writes.desk import person, pulse
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

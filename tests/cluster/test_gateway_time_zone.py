@@ -5,7 +5,7 @@ import pytest
 from consilium.config.simulated_clock import clock_environment
 from tests.cluster.application_gateway import Gateway
 from tests.cluster.endpoint import endpoint_at
-from tests.unit.gateway.writes.desk import pulse
+from tests.unit.gateway.protocols.writes.desk import pulse
 
 pytestmark = pytest.mark.cluster
 

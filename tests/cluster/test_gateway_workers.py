@@ -13,7 +13,7 @@ from consilium import sdk
 from consilium.config import gateway_address
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
-from consilium.gateway.bulk.match.lookup_limit import LOOKUPS_MAX
+from consilium.gateway.protocols.bulk.match.lookup_limit import LOOKUPS_MAX
 from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import Caller, Gateway, gateway_of

@@ -30,7 +30,7 @@ from tests.cluster.ordinary_care_fixtures import (
     strict_gateway,
 )
 from tests.cluster.patient_fixtures import Patient
-from tests.unit.gateway.inbox.fixtures import result
+from tests.unit.gateway.workflows.inbox.fixtures import result
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(400)]
 

@@ -20,8 +20,8 @@ from consilium.contracts.people import identity, representation
 from consilium.contracts.records import records
 from consilium.database import open_database
 from consilium.database.managed_wallets import ManagedWallets, StoredWallet
-from consilium.gateway.smart.staff import Staff
-from consilium.gateway.smart.store import Store
+from consilium.gateway.protocols.smart.staff import Staff
+from consilium.gateway.protocols.smart.store import Store
 from consilium.ledger.errors import Refused
 from consilium.node.membership.keys import renewal
 from consilium.node.membership.keys.new_epochs import EpochDealer

@@ -13,8 +13,8 @@ from consilium.client.operations.network.history import accesses_of
 from consilium.client.operations.records import records
 from consilium.client.operations.records.records import HeaderFields, Payload
 from consilium.client.wallet import Wallet
-from consilium.gateway.charts.cache import OpenCharts
-from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.shared.charts.cache import OpenCharts
+from consilium.gateway.shared.core.requester import FhirRequester
 from consilium.testkit.local_cluster import LocalCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended]

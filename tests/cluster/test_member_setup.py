@@ -39,7 +39,7 @@ from tests.installed.hospitals import (
     other_disk,
     write_files,
 )
-from tests.unit.gateway.smart.hospital import serving
+from tests.unit.gateway.protocols.smart.hospital import serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(900)]
 

@@ -29,7 +29,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster import remote_insurer as page
 from tests.cluster.application_gateway import LOCAL_POLL
 from tests.cluster.desk import Desk
-from tests.unit.gateway.smart.hospital import serving
+from tests.unit.gateway.protocols.smart.hospital import serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(600)]
 

@@ -18,11 +18,11 @@ from consilium.appkit.cli.patient_lists import patients_in
 from consilium.client.rpc import Cursor
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
-from consilium.gateway.subscriptions import requests, topics
+from consilium.gateway.protocols.subscriptions import requests, topics
 from consilium.ledger.receipt import verify_receipt
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import Endpoint, endpoint_of
-from tests.unit.gateway.subscriptions.desk import hook
+from tests.unit.gateway.protocols.subscriptions.desk import hook
 from tests.unit.ingest.readers.hl7v2.messages import admission, result
 
 HOSPITAL, CLINIC = 0, 1

@@ -24,7 +24,7 @@ from tests.cluster.ordinary_care_fixtures import (
     strict_gateway,
 )
 from tests.unit.formats.decision_support.examples import allergy, order
-from tests.unit.gateway.ihe.record_moves_fixtures import record_of
+from tests.unit.gateway.protocols.ihe.record_moves_fixtures import record_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.extended, pytest.mark.timeout(400)]
 

@@ -32,7 +32,7 @@ from tests.cluster.fhir_writing_fixtures import anchored, send
 from tests.cluster.founded_network import wait_status
 from tests.cluster.quorum_recovery_fixtures import attempt, gauge
 from tests.cluster.smart_login import log_in
-from tests.unit.gateway.smart.hospital import BACK, Provider, serving
+from tests.unit.gateway.protocols.smart.hospital import BACK, Provider, serving
 from tests.unit.ingest.queue.pipeline_fixtures import patient, pulse
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.extended]

@@ -8,7 +8,7 @@ import pytest
 from consilium.client.operations.network.history import records_of
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import open_database
-from consilium.gateway.oversight import access_tables
+from consilium.gateway.workflows.oversight import access_tables
 from consilium.runtime.clock import wall_ms
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL

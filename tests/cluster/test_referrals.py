@@ -15,7 +15,7 @@ from consilium.contracts.access import accounting
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.records.records import RECORDS
 from consilium.database import inbox, member_notices, open_database, referrals
-from consilium.gateway.inbox.receipts import ACKNOWLEDGED
+from consilium.gateway.workflows.inbox.receipts import ACKNOWLEDGED
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.testkit.local_cluster import LocalCluster

@@ -24,7 +24,7 @@ from tests.cluster.fhir_writing_fixtures import anchored, send
 from tests.cluster.founded_network import command, founded, run, session_at, wait_healthy
 from tests.cluster.subscriptions_fixtures import subscribed
 from tests.cluster.walkthroughs import Walker
-from tests.unit.gateway.subscriptions.desk import hook
+from tests.unit.gateway.protocols.subscriptions.desk import hook
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1_200), pytest.mark.extended]
 

@@ -17,16 +17,16 @@ from consilium.config.layout import CONFIG_FILE
 from consilium.config.simulated_clock import clock_environment
 from consilium.config.staff_names import StaffNames
 from consilium.database import new_staff
-from consilium.gateway.bulk.wards.list_store import PatientListStore
-from consilium.gateway.subscriptions import requests, topics
+from consilium.gateway.protocols.bulk.wards.list_store import PatientListStore
+from consilium.gateway.protocols.subscriptions import requests, topics
 from consilium.runtime.net.ports import reserve_port
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_at, gateway_command
 from tests.cluster.fhir_endpoint_fixtures import HOSPITAL, Ward
 from tests.cluster.several_gateways_fixtures import FHIR, SITE, WAIT_S, Balancer, create, log_in, result
 from tests.support.databases import running_postgresql
-from tests.unit.gateway.smart.hospital import BACK, Provider, serving
-from tests.unit.gateway.subscriptions.desk import hook, said
+from tests.unit.gateway.protocols.smart.hospital import BACK, Provider, serving
+from tests.unit.gateway.protocols.subscriptions.desk import hook, said
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 

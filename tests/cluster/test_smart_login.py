@@ -11,7 +11,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_of, gateway_command
 from tests.cluster.fhir_endpoint_fixtures import CLINIC, Ward
 from tests.cluster.smart_login import log_in
-from tests.unit.gateway.smart.hospital import BACK, Provider, serving
+from tests.unit.gateway.protocols.smart.hospital import BACK, Provider, serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

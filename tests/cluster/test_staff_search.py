@@ -7,7 +7,7 @@ import pytest
 
 from consilium import sdk
 from consilium.cli.gateway.database import database_of
-from consilium.gateway.ihe.backfill import IndexBackfill
+from consilium.gateway.protocols.ihe.backfill import IndexBackfill
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.tables import TERMS
 from tests.cluster.application_gateway import gateway_of

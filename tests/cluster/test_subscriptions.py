@@ -14,12 +14,12 @@ from consilium import sdk
 from consilium.cli.gateway.database import database_of
 from consilium.client.rpc import Cursor
 from consilium.contracts.kernel.classes import GENERAL
-from consilium.gateway.subscriptions.store import Store
+from consilium.gateway.protocols.subscriptions.store import Store
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_of
 from tests.cluster.fhir_endpoint_fixtures import CLINIC, Ward
 from tests.cluster.subscriptions_fixtures import subscribed
-from tests.unit.gateway.subscriptions.desk import Hook, hook
+from tests.unit.gateway.protocols.subscriptions.desk import Hook, hook
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

@@ -22,18 +22,18 @@ from consilium.config.loader import load_config
 from consilium.config.sections.gateway import GatewaySection
 from consilium.database import open_database
 from consilium.gateway.app import server
-from consilium.gateway.bulk.wiring import Hospital
-from consilium.gateway.charts import records as chart_records
-from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.rest.senders import SENDERS
-from consilium.gateway.smart.requesters import TokenAskers
-from consilium.gateway.smart.subscriber_access import SubscriberAccess
+from consilium.gateway.protocols.bulk.wiring import Hospital
+from consilium.gateway.protocols.rest.senders import SENDERS
+from consilium.gateway.protocols.smart.requesters import TokenAskers
+from consilium.gateway.protocols.smart.subscriber_access import SubscriberAccess
+from consilium.gateway.shared.charts import records as chart_records
+from consilium.gateway.shared.core.requester import FhirRequester
 from consilium.ingest.queue import wiring
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import MemoryNetwork, later
-from tests.unit.gateway.smart.hospital import hospital
-from tests.unit.gateway.writes.desk import Desk, read_as_author
+from tests.unit.gateway.protocols.smart.hospital import hospital
+from tests.unit.gateway.protocols.writes.desk import Desk, read_as_author
 
 TOKEN = "lee"
 

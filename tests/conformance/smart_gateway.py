@@ -12,10 +12,10 @@ from consilium.client.operations.records import records
 from consilium.client.operations.records.records import HeaderFields, Payload
 from consilium.config.sections.gateway import GatewaySection
 from consilium.gateway.app import server
-from consilium.gateway.bulk.wiring import Hospital
-from consilium.gateway.charts import records as chart_records
-from tests.unit.gateway.smart.hospital import hospital
-from tests.unit.gateway.writes.desk import read_as_author
+from consilium.gateway.protocols.bulk.wiring import Hospital
+from consilium.gateway.shared.charts import records as chart_records
+from tests.unit.gateway.protocols.smart.hospital import hospital
+from tests.unit.gateway.protocols.writes.desk import read_as_author
 
 CATEGORIES = "http://terminology.hl7.org/CodeSystem/observation-category"
 LABORATORY = f"Observation.rs?category={CATEGORIES}|laboratory"

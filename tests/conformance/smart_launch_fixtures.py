@@ -4,7 +4,7 @@ import re
 
 from authlib.oauth2.rfc7636 import create_s256_code_challenge
 
-from tests.unit.gateway.smart.hospital import BACK, back
+from tests.unit.gateway.protocols.smart.hospital import BACK, back
 
 VERIFIER = "v" * 64
 

@@ -13,12 +13,12 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from consilium.formats import dates
 from consilium.gateway.app.server import routes_of
-from consilium.gateway.bulk.wiring import BulkOperations, Hospital
-from consilium.gateway.rest.app import application
-from consilium.gateway.smart.clients import Client
+from consilium.gateway.protocols.bulk.wiring import BulkOperations, Hospital
+from consilium.gateway.protocols.rest.app import application
+from consilium.gateway.protocols.smart.clients import Client
 from consilium.testkit.memory.network import staff
 from tests.unit.gateway.endpoints import CLINIC, RECORDED_MS, FakeCharts, chart_of, written_of
-from tests.unit.gateway.smart.hospital import EC, RSA, hospital
+from tests.unit.gateway.protocols.smart.hospital import EC, RSA, hospital
 
 pytestmark = [pytest.mark.integration, pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)]
 

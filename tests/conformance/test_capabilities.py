@@ -7,12 +7,12 @@ import pytest
 from aiohttp import web
 
 from consilium.gateway.app import server
-from consilium.gateway.core.capability import Capability, DeclaredCapabilities, statement
-from consilium.gateway.rest.route_capabilities import capabilities_of
-from consilium.gateway.search.parameters import parameters
-from consilium.gateway.search.query import parse
-from consilium.gateway.subscriptions import routes as subscriptions
-from tests.unit.gateway.subscriptions.desk import desk
+from consilium.gateway.protocols.rest.route_capabilities import capabilities_of
+from consilium.gateway.protocols.search.parameters import parameters
+from consilium.gateway.protocols.search.query import parse
+from consilium.gateway.protocols.subscriptions import routes as subscriptions
+from consilium.gateway.shared.core.capability import Capability, DeclaredCapabilities, statement
+from tests.unit.gateway.protocols.subscriptions.desk import desk
 
 UNDECLARABLE = {
     "/fhir/.well-known/smart-configuration": "SMART defines this discovery document.",

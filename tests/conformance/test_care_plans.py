@@ -7,9 +7,9 @@ import pytest
 from consilium.appkit.fhir_validation import fhir_problems
 from consilium.formats.decision_support import Rule
 from consilium.formats.decision_support.rules import RuleRow
-from consilium.gateway.care_plans import screening
-from consilium.gateway.care_plans.library import EXAMPLES
-from consilium.gateway.rest.responses import encode
+from consilium.gateway.protocols.rest.responses import encode
+from consilium.gateway.workflows.care_plans import screening
+from consilium.gateway.workflows.care_plans.library import EXAMPLES
 from consilium.ledger.errors import Refused
 from tests.conformance import tools
 from tests.unit.formats.care_plans.examples import applied, cycles, read, schedule_of

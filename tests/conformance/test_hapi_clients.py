@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from consilium.gateway.mllp.listener import Listener
+from consilium.gateway.protocols.mllp.listener import Listener
 from tests.conformance.gateway import TOKEN, flag
-from tests.unit.gateway.mllp.conftest import Desk
+from tests.unit.gateway.protocols.mllp.conftest import Desk
 
 pytestmark = pytest.mark.extended
 

@@ -1,7 +1,7 @@
 """The description of the applications' routes against an independent OpenAPI validator."""
 
 from consilium.appkit import plugins
-from consilium.gateway.applications import openapi
+from consilium.gateway.protocols.applications import openapi
 from tests.conformance import tools
 
 

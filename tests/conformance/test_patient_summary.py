@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from consilium.gateway.bulk.summary.document import summarize
-from consilium.gateway.rest.responses import decode, encode
+from consilium.gateway.protocols.bulk.summary.document import summarize
+from consilium.gateway.protocols.rest.responses import decode, encode
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.conformance.validator import IPS_BUNDLE
 from tests.unit.gateway.endpoints import RECORDED_MS, chart_of

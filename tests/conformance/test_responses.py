@@ -11,13 +11,13 @@ from yarl import URL
 from consilium.client.operations.charts import access
 from consilium.client.operations.consent import consent
 from consilium.client.operations.network import credentials
-from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.smart import scopes
+from consilium.gateway.protocols.smart import scopes
+from consilium.gateway.shared.core.requester import FhirRequester
 from consilium.testkit.memory.network import later, staff
 from tests.conformance.gateway import TOKEN, flag
-from tests.unit.gateway.consent.routes_fixtures import proposal
-from tests.unit.gateway.subscriptions.desk import desk
-from tests.unit.gateway.writes.desk import entry, person
+from tests.unit.gateway.protocols.consent.routes_fixtures import proposal
+from tests.unit.gateway.protocols.subscriptions.desk import desk
+from tests.unit.gateway.protocols.writes.desk import entry, person
 
 pytestmark = pytest.mark.extended
 

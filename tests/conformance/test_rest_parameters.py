@@ -7,12 +7,12 @@ import pytest
 
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.config.simulated_clock import reach
-from consilium.gateway.core import partial_results
-from consilium.gateway.smart.clients import Client
+from consilium.gateway.protocols.smart.clients import Client
+from consilium.gateway.shared.core import partial_results
 from tests.conformance.gateway import TOKEN, flag
 from tests.conformance.smart_gateway import fhir, smart_gateway
 from tests.conformance.smart_launch_fixtures import authorize, exchange
-from tests.unit.gateway.smart.hospital import BACK
+from tests.unit.gateway.protocols.smart.hospital import BACK
 
 pytestmark = pytest.mark.integration
 

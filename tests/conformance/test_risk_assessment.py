@@ -4,7 +4,7 @@ import pytest
 
 from consilium.applications.questions.formats.risk import risk_assessment
 from consilium.applications.questions.tests.risk_examples import assessment_of
-from consilium.gateway.rest.responses import encode
+from consilium.gateway.protocols.rest.responses import encode
 
 pytestmark = pytest.mark.extended
 

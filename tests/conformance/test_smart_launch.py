@@ -1,7 +1,7 @@
 """Black-box tests of the requirements in the SMART groups of ONC's Inferno (g)(10) test kit, for staff and services.
 
-Inferno itself does not run here. `tests/unit/gateway/smart` has the groups for invalid `aud`, PKCE, codes, launches
-and assertions.
+Inferno itself does not run here. `tests/unit/gateway/protocols/smart` has the groups for invalid `aud`, PKCE,
+codes, launches and assertions.
 """
 
 import asyncio
@@ -15,12 +15,12 @@ from joserfc.jwk import KeySet
 
 from consilium.client.operations.identity import identity
 from consilium.client.operations.network import credentials
-from consilium.gateway.smart.clients import Client, digest_secret
-from consilium.gateway.smart.store import DAY_MS, Store
+from consilium.gateway.protocols.smart.clients import Client, digest_secret
+from consilium.gateway.protocols.smart.store import DAY_MS, Store
 from consilium.testkit.memory.network import later, staff
 from tests.conformance.smart_gateway import LABORATORY, SECRET, basic, fhir, resources, smart_gateway
 from tests.conformance.smart_launch_fixtures import authorize, exchange
-from tests.unit.gateway.smart.hospital import BACK, EC, proof, signed
+from tests.unit.gateway.protocols.smart.hospital import BACK, EC, proof, signed
 
 pytestmark = pytest.mark.integration
 

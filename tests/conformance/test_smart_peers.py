@@ -14,14 +14,14 @@ from yarl import URL
 
 from consilium.appkit import LoggedInPatient, PatientProvider
 from consilium.formats.person_matching.traits import read_traits
-from consilium.gateway.bulk.wiring import Hospital
-from consilium.gateway.smart.clients import Client, digest_secret
-from consilium.gateway.smart.keysets import Fetcher
-from consilium.gateway.smart.patient_logins import OpenIdPatientLogins
-from consilium.gateway.smart.store import Store
+from consilium.gateway.protocols.bulk.wiring import Hospital
+from consilium.gateway.protocols.smart.clients import Client, digest_secret
+from consilium.gateway.protocols.smart.keysets import Fetcher
+from consilium.gateway.protocols.smart.patient_logins import OpenIdPatientLogins
+from consilium.gateway.protocols.smart.store import Store
 from consilium.testkit.memory.network import code_of
 from tests.conformance.smart_gateway import LABORATORY, SECRET, smart_gateway
-from tests.unit.gateway.smart.hospital import MRN, Imported
+from tests.unit.gateway.protocols.smart.hospital import MRN, Imported
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(180)]
 

@@ -18,7 +18,7 @@ from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,
 )
-from tests.unit.gateway.smart.hospital import serving
+from tests.unit.gateway.protocols.smart.hospital import serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 

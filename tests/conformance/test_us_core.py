@@ -12,10 +12,10 @@ import pytest
 
 from consilium.formats.decision_support import Rule
 from consilium.formats.decision_support.rules import RuleRow
-from consilium.gateway.care_plans import screening
-from consilium.gateway.care_plans.library import EXAMPLES
-from consilium.gateway.rest.responses import encode
+from consilium.gateway.protocols.rest.responses import encode
 from consilium.gateway.us_core import SERVED
+from consilium.gateway.workflows.care_plans import screening
+from consilium.gateway.workflows.care_plans.library import EXAMPLES
 from consilium.ingest.readers.content import in_memory
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.registry import format_readers

@@ -24,7 +24,7 @@ from consilium.applications.claims.tests import x12_messages
 from consilium.formats.dicom import transcoding
 from consilium.formats.dicom.instances import InstanceReader
 from consilium.formats.dicom.pixels import Frame, Rendering, render
-from consilium.gateway.dicomweb.media import MultipartReader
+from consilium.gateway.protocols.dicomweb.media import MultipartReader
 from consilium.ingest.classification import file_text, imaging
 from consilium.ingest.classification.letter_search import letter_categories
 from consilium.ingest.classification.table import network_table

@@ -21,8 +21,8 @@ import consilium
 from consilium.appkit import plugins
 from consilium.appkit.routes import FhirOperation
 from consilium.formats.fhir import xml
-from consilium.gateway.oversight.routes import with_built_in
-from consilium.gateway.rest.route_classes import ROUTE_CLASSES
+from consilium.gateway.protocols.rest.route_classes import ROUTE_CLASSES
+from consilium.gateway.workflows.oversight.routes import with_built_in
 from tests.fuzzing import samples, values
 from tests.fuzzing.client import FORM, Client, form_of
 from tests.fuzzing.hospital import SERVICE, Request

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 
-from consilium.gateway.mllp.frames import framed
+from consilium.gateway.protocols.mllp.frames import framed
 from consilium.runtime.net.listener import LOOPBACK
 from tests.fuzzing.client import TIMEOUT_S, Client
 from tests.fuzzing.samples import HL7_MESSAGES

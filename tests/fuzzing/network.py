@@ -22,11 +22,11 @@ from consilium.client.operations.network import credentials
 from consilium.client.session import Session
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
-from consilium.gateway.applications.roles import declared_roles
-from consilium.gateway.oversight.routes import with_built_in
-from consilium.gateway.smart.client_registry import Clients
-from consilium.gateway.smart.clients import Client
-from consilium.gateway.smart.scopes import PERMISSION
+from consilium.gateway.protocols.applications.roles import declared_roles
+from consilium.gateway.protocols.smart.client_registry import Clients
+from consilium.gateway.protocols.smart.clients import Client
+from consilium.gateway.protocols.smart.scopes import PERMISSION
+from consilium.gateway.workflows.oversight.routes import with_built_in
 from consilium.runtime.net.listener import LOOPBACK
 from consilium.runtime.net.ports import reserve_port
 from consilium.testkit.cluster.folder import open_cluster

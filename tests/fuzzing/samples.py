@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from consilium.gateway.rest.dicomweb_paths import DICOMWEB_READS
-from consilium.gateway.smart.clients import PORTAL, PORTAL_SCOPE
+from consilium.gateway.protocols.rest.dicomweb_paths import DICOMWEB_READS
+from consilium.gateway.protocols.smart.clients import PORTAL, PORTAL_SCOPE
 from consilium.testkit.synthetic.studies import STOW_TYPE, generate_study, stow_body, study_uid
 from tests.fuzzing.client import FORM, Client
 from tests.fuzzing.hospital import SERVICE, Request

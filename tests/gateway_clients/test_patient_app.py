@@ -9,7 +9,7 @@ from playwright.async_api import expect
 
 from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.gateway.charts.openings import RECORDS_MIN
+from consilium.gateway.shared.charts.openings import RECORDS_MIN
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.cluster.endpoint import endpoint_of

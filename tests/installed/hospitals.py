@@ -20,12 +20,12 @@ from aiohttp import web
 
 from consilium.config.layout import node_config
 from consilium.config.portal_address import addresses
-from consilium.gateway.smart.clients import PORTAL, PORTAL_SCOPE
+from consilium.gateway.protocols.smart.clients import PORTAL, PORTAL_SCOPE
 from consilium.runtime.net.ports import Reservation
 from tests.architecture.docs_fixtures import code_blocks
 from tests.cluster.smart_login import log_in
 from tests.installed.installation import Terminal, eventually, send_over_mllp
-from tests.unit.gateway.smart.hospital import BACK, Provider, serving
+from tests.unit.gateway.protocols.smart.hospital import BACK, Provider, serving
 
 PAGE = "docs/guides/operators/install.md"
 MEMBER_FILE, FOUNDERS_FILE, TRIAL_PORTS = code_blocks(PAGE, "toml")

@@ -13,7 +13,7 @@ from tests.cluster.smart_login import log_in
 from tests.installed.inputs import generated_deliveries, public_deliveries
 from tests.installed.installation import PASSPHRASE, Terminal, eventually, send_over_mllp
 from tests.support.opt_out import OPT_OUT
-from tests.unit.gateway.smart.hospital import BACK, Provider, serving
+from tests.unit.gateway.protocols.smart.hospital import BACK, Provider, serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1800)]
 

@@ -12,7 +12,7 @@ import pytest
 from consilium import sdk
 from consilium.cli.gateway.database import database_of
 from consilium.client.wallet import Wallet
-from consilium.gateway.bulk.wards.list_store import PatientListStore
+from consilium.gateway.protocols.bulk.wards.list_store import PatientListStore
 from tests.cluster.desk import Desk
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.charts import request_general_records

@@ -8,7 +8,7 @@ from consilium.client.wallet import Wallet
 from tests.cluster.endpoint import endpoint_of, gateway_command
 from tests.portal.charts import allergy, import_chart
 from tests.portal.visitor import STOPPED_ENDPOINTS
-from tests.unit.gateway.smart.hospital import Provider, serving
+from tests.unit.gateway.protocols.smart.hospital import Provider, serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 

@@ -31,8 +31,8 @@ from consilium.client.operations.consent import emergency, treatment
 from consilium.client.operations.network import documents, governance, operators, rules
 from consilium.client.operations.records import writing
 from consilium.database import Database
-from consilium.gateway.oversight.routes import BUILT_IN
-from consilium.gateway.smart.store import Store
+from consilium.gateway.protocols.smart.store import Store
+from consilium.gateway.workflows.oversight.routes import BUILT_IN
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from tests.portal.demo import Demo, demo_of

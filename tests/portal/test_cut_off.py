@@ -14,12 +14,12 @@ from playwright.async_api import Page, Route, expect
 
 from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.gateway.smart.provider import LOGOUT
+from consilium.gateway.protocols.smart.provider import LOGOUT
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.charts import request_general_records
 from tests.portal.visitor import Visitor
 from tests.portal.ward_fixtures import DAY_MS, chart, sign
-from tests.unit.gateway.smart.hospital import RSA, Provider, serving, signed
+from tests.unit.gateway.protocols.smart.hospital import RSA, Provider, serving, signed
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]
 

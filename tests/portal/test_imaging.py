@@ -20,7 +20,7 @@ from scripts.tooling.distribution import portal_build
 from tests.portal.charts import open_section
 from tests.portal.demo import demo_of, few_people
 from tests.support.dicom_images import drawn, shared_images
-from tests.unit.gateway.smart.hospital import serving
+from tests.unit.gateway.protocols.smart.hospital import serving
 
 pytestmark = [
     pytest.mark.cluster,

@@ -12,9 +12,9 @@ from authlib.oauth2.rfc7636 import create_s256_code_challenge
 
 from consilium.cli.gateway.database import database_of
 from consilium.contracts.people.sessions import SESSIONS
-from consilium.gateway.applications.roles import StaffRoles
-from consilium.gateway.smart.schema import LOGIN_CHECKS
-from consilium.gateway.smart.store import Store
+from consilium.gateway.protocols.applications.roles import StaffRoles
+from consilium.gateway.protocols.smart.schema import LOGIN_CHECKS
+from consilium.gateway.protocols.smart.store import Store
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.files import write_atomically
 from consilium.runtime.retry import Retry

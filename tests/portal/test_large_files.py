@@ -14,7 +14,7 @@ from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records.records import Payload, import_records
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import RESTRICTED
-from consilium.gateway.files.storing import Content, ContentStore
+from consilium.gateway.shared.files.storing import Content, ContentStore
 from tests.cluster.application_gateway import LOCAL_POLL, gateway_of
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.charts import document, import_chart, open_document, open_section, pdf

@@ -29,7 +29,7 @@ from tests.portal.picker import pick_patient
 from tests.portal.records_fixtures import saved
 from tests.portal.visitor import STOPPED_ENDPOINTS, Visitor
 from tests.unit.formats.decision_support.examples import allergy
-from tests.unit.gateway.writes.desk import person
+from tests.unit.gateway.protocols.writes.desk import person
 from tests.unit.ingest.readers.hl7v2.messages import message
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.extended]

@@ -17,7 +17,7 @@ from tests.conformance import tools
 from tests.portal.charts import open_section
 from tests.portal.demo import demo_of, few_people
 from tests.support.suites import PROJECT
-from tests.unit.gateway.smart.hospital import serving
+from tests.unit.gateway.protocols.smart.hospital import serving
 
 pytestmark = [
     pytest.mark.cluster,

@@ -14,8 +14,8 @@ from consilium.client.wallet import Wallet
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.gateway.smart.staff_keys import permanent_wallets
-from consilium.gateway.smart.store import Person
+from consilium.gateway.protocols.smart.staff_keys import permanent_wallets
+from consilium.gateway.protocols.smart.store import Person
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.ports import reserve_port
 from tests.cluster.endpoint import gateway_command

@@ -11,7 +11,7 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.people.sessions import SESSIONS
 from tests.portal.at_work import endpoint_with, lock, log_in
 from tests.portal.visitor import Visitor
-from tests.unit.gateway.smart.hospital import SingleSignOnProvider, serving
+from tests.unit.gateway.protocols.smart.hospital import SingleSignOnProvider, serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

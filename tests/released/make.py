@@ -53,11 +53,11 @@ consilium.client.session.Session
 consilium.client.wallet.Wallet
 consilium.client.wallet.load
 consilium.client.wallet.save
-consilium.gateway.consent.audit_events.to_fhir
+consilium.gateway.protocols.consent.audit_events.to_fhir
 consilium.ingest.validation.bundle.parse_bundle
-consilium.gateway.consent.fhir_import.read_consent
-consilium.gateway.consent.fhir_export.write_consent
-consilium.gateway.consent.intake.take_consent
+consilium.ingest.consent.fhir_import.read_consent
+consilium.gateway.protocols.consent.fhir_export.write_consent
+consilium.gateway.protocols.consent.intake.take_consent
 consilium.ingest.payloads.prepare
 consilium.testkit.synthetic.patients.generate_bundle
 consilium.testkit.synthetic.patients.generate_population

@@ -111,7 +111,7 @@ UNSTARTED_JOBS: Final = {
     "consilium/cli/node/cluster.py": "It refreshes a command's display.",
     "consilium/cli/node/top.py": "It refreshes a command's display.",
     "consilium/gateway/app/worker_process.py": "It sends a worker's heartbeat, and the simulator has no workers.",
-    "consilium/gateway/connector/sync_loop.py": "It runs in the connector, which needs a hospital's FHIR server.",
+    "consilium/gateway/protocols/connector/sync_loop.py": "It needs a hospital's FHIR server.",
     "consilium/runtime/net/certificate.py": "It reloads a TLS certificate, and the simulator has no TLS.",
     "consilium/storage/vault/object_client.py": "It probes an object store, and the simulator has none.",
 }

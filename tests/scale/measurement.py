@@ -27,8 +27,8 @@ from consilium.applications.questions.formats import engine
 from consilium.applications.questions.tests.simulation import count_in_process
 from consilium.client.events import events_of
 from consilium.database.managed_wallets import WALLETS
-from consilium.gateway.oversight.routes import with_built_in
-from consilium.gateway.rest.route_classes import route_class
+from consilium.gateway.protocols.rest.route_classes import route_class
+from consilium.gateway.workflows.oversight.routes import with_built_in
 from consilium.node.rpc.methods import METHODS
 from consilium.runtime.garbage_collection import tune_garbage_collector
 from consilium.testkit.simulation.logs import Logs
@@ -70,8 +70,8 @@ LOWERED_LIMITS: Final = {
     "applications.vaccination.routes.worklist.ROWS_PER_STATE_MAX": 2,
     "applications.visit.workflows.appointments.PAGE_APPOINTMENTS": 2,
     "client.events.IDLE_BLOCKS_MAX": 4,
-    "gateway.inbox.routes.COUNTED_ITEMS_MAX": 1,
-    "gateway.oversight.audit.ROWS_MAX": 5,
+    "gateway.workflows.inbox.routes.COUNTED_ITEMS_MAX": 1,
+    "gateway.workflows.oversight.audit.ROWS_MAX": 5,
 }
 """Page sizes that the small region already fills. A worklist that really stops at its limit then does not grow."""
 

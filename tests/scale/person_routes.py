@@ -21,7 +21,7 @@ from consilium.appkit.demo_network import DemoSite
 from consilium.applications.questions.formats import engine
 from consilium.applications.questions.tests.simulation import count_in_process
 from consilium.client.operations.charts import erasure, linking
-from consilium.gateway.oversight.routes import with_built_in
+from consilium.gateway.workflows.oversight.routes import with_built_in
 from consilium.runtime.garbage_collection import tune_garbage_collector
 from consilium.testkit.simulation.logs import Logs
 from consilium.testkit.simulation.loop import SimulatedLoop

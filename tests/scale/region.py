@@ -27,9 +27,9 @@ from consilium.cli.demo.roles.application_view import ApplicationView
 from consilium.cli.demo.roles.state import DemoState
 from consilium.client import consent, published_documents
 from consilium.gateway.app import server
-from consilium.gateway.applications.roles import declared_roles
-from consilium.gateway.core.purpose import REASON_HEADER
-from consilium.gateway.oversight.routes import with_built_in
+from consilium.gateway.protocols.applications.roles import declared_roles
+from consilium.gateway.shared.core.purpose import REASON_HEADER
+from consilium.gateway.workflows.oversight.routes import with_built_in
 from consilium.ledger.errors import Refused
 from consilium.testkit.simulation.callers import Caller
 from consilium.testkit.simulation.network import NEWEST_PROTOCOL, Network

@@ -30,8 +30,8 @@ from consilium.contracts.api import representation
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.records.records import RECORDS
 from consilium.formats.fhir.letters import ADDRESSEE
-from consilium.gateway.oversight.routes import with_built_in
-from consilium.gateway.smart.scopes import PERMISSION
+from consilium.gateway.protocols.smart.scopes import PERMISSION
+from consilium.gateway.workflows.oversight.routes import with_built_in
 from consilium.ledger.errors import Refused
 from consilium.testkit.simulation.callers import Caller, Reply
 from tests.fuzzing import samples as fuzzing_samples

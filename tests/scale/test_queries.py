@@ -13,9 +13,9 @@ from consilium.applications.prescription.database import deliveries, schema as p
 from consilium.applications.rewards.database import goals, schema as rewards
 from consilium.database import care_plans, filings, versions
 from consilium.database.schema import STORES
-from consilium.gateway.oversight import access_search, access_tables
-from consilium.gateway.oversight.accesses import Access, Part
-from consilium.gateway.oversight.flags import Thresholds
+from consilium.gateway.workflows.oversight import access_search, access_tables
+from consilium.gateway.workflows.oversight.accesses import Access, Part
+from consilium.gateway.workflows.oversight.flags import Thresholds
 from tests.scale.query_steps import add_rows, count_steps, on_sqlite
 from tests.support.databases import database as database, database_url as database_url
 

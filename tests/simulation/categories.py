@@ -23,8 +23,8 @@ from consilium.client.operations.records.moved_images import ImageRenamer
 from consilium.client.operations.records.records import general_compartment
 from consilium.contracts.kernel.classes import HIV
 from consilium.database import open_database
-from consilium.gateway.cds import feedback
-from consilium.gateway.cds.messages import Outcome
+from consilium.gateway.protocols.cds import feedback
+from consilium.gateway.protocols.cds.messages import Outcome
 from consilium.ingest.matching import tables
 from consilium.ingest.review.items import READ_BEFORE_SENSITIVE
 from consilium.ingest.review.store import ReviewQueue

@@ -26,7 +26,7 @@ from consilium.database import open_database, referrals
 from consilium.database.exchange import matches, registrations, schema
 from consilium.database.exchange.forms import Form
 from consilium.database.managed_wallets import ManagedWallets
-from consilium.gateway.categories.reclassifier import Reclassifier
+from consilium.gateway.shared.categories.reclassifier import Reclassifier
 from consilium.ingest.choice_forms import ChoiceForms
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.patient_identifiers import says_who

@@ -19,7 +19,7 @@ from consilium.applications.prescription.tests import simulation as prescription
 from consilium.applications.prescription.tests.messages import of_type, order, parameters
 from consilium.client import chart_for
 from consilium.formats.terminology import MEDICATIONS, Tables, facts_of
-from consilium.gateway.applications.context import Services
+from consilium.gateway.protocols.applications.context import Services
 from consilium.ledger.errors import Refused
 from consilium.testkit.simulation import runner
 from consilium.testkit.simulation.actions import inputs, people

@@ -11,7 +11,7 @@ from consilium.applications.messages.tests import simulation as messages
 from consilium.applications.prescription.tests import simulation as prescriptions
 from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
 from consilium.applications.vaccination.tests import simulation as vaccinations
-from consilium.gateway.applications.context import RouteContext
+from consilium.gateway.protocols.applications.context import RouteContext
 from consilium.ledger.errors import Refused
 from consilium.testkit.simulation import runner
 from consilium.testkit.simulation.actions import inputs, people

@@ -8,8 +8,8 @@ import sys
 from dataclasses import replace
 from unittest.mock import patch
 
-from consilium.gateway.inbox.delivery import Delivery
-from consilium.gateway.inbox.reader import NoticeReader
+from consilium.gateway.workflows.inbox.delivery import Delivery
+from consilium.gateway.workflows.inbox.reader import NoticeReader
 from consilium.testkit.simulation.runner import run_story
 
 RESULT = {"action": "notices.ReportResult", "clinician": "Grey", "patient": "Ada", "category": "general"}

@@ -21,7 +21,7 @@ from consilium.client.operations.charts import patient_data
 from consilium.client.operations.network.history import records_of
 from consilium.client.wallet import file as wallet_file
 from consilium.database import queued_patients, staff_reads
-from consilium.gateway.queued import previews
+from consilium.gateway.shared.queued import previews
 from consilium.ingest.queue.recorder import QueueRecorder
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused

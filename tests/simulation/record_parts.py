@@ -23,7 +23,7 @@ from consilium.client.wallet.file import save
 from consilium.contracts.erasure.erasure import CONTEST_MS
 from consilium.contracts.erasure.erasure_types import RequestErasure
 from consilium.contracts.registry import operation
-from consilium.gateway.moves.related_records import RelatedRecords
+from consilium.gateway.workflows.moves.related_records import RelatedRecords
 from consilium.ingest.readers.original import original_document
 from consilium.node.custody.completion.service import ErasureCompletion
 from consilium.storage import schema

@@ -11,7 +11,7 @@ from consilium import sdk
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.gateway.app import connector_process
 from consilium.gateway.app.sidecar import SidecarConfig
-from consilium.gateway.connector.source import Source
+from consilium.gateway.protocols.connector.source import Source
 from consilium.ledger.errors import Refused
 from consilium.testkit.simulation.actions import inputs, people
 from consilium.testkit.simulation.loop import simulated_loop

@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from consilium.gateway.charts.assembly import ChartRecord, assemble_chart
-from consilium.gateway.rest.bundles import bundle_entry, searchset
+from consilium.gateway.protocols.rest.bundles import bundle_entry, searchset
+from consilium.gateway.shared.charts.assembly import ChartRecord, assemble_chart
 
 ADA, CLINIC, HOSPITAL = b"A" * 16, b"C" * 16, b"H" * 16
 BASE = "http://localhost:1/fhir"

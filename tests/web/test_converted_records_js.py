@@ -4,13 +4,13 @@ import json
 from xml.etree import ElementTree
 
 from consilium.client.operations.consent import consent
-from consilium.gateway.bulk.summary.document import summarize
-from consilium.gateway.charts.records import ChartReader
-from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.rest.responses import encode
+from consilium.gateway.protocols.bulk.summary.document import summarize
+from consilium.gateway.protocols.rest.responses import encode
+from consilium.gateway.shared.charts.records import ChartReader
+from consilium.gateway.shared.core.requester import FhirRequester
 from consilium.ingest.review import items
 from tests.support.clinical_vectors import NOW_MS
-from tests.unit.gateway.review.review_service_fixtures import office  # noqa: F401 (fixture)
+from tests.unit.gateway.workflows.review.review_service_fixtures import office  # noqa: F401 (fixture)
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting, opened  # noqa: F401 (fixtures)
 from tests.unit.ingest.readers import regimen_samples as samples
 from tests.web.clinical_charts import build, chart, texts

@@ -2,7 +2,7 @@
 
 import json
 
-from consilium.gateway.writes.patch import patched
+from consilium.gateway.protocols.writes.patch import patched
 from consilium.ingest.validation.structure import check_resource
 
 SUBJECT = {"reference": "Patient/1"}

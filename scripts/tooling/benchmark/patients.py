@@ -30,7 +30,7 @@ from consilium.database import Database, open_database
 from consilium.database.keys import PATIENT_KEYS
 from consilium.database.layout import DATA_FILE, FOLDER, KEYS_FILE
 from consilium.database.schema import PATIENT
-from consilium.gateway.writes.schema import VERSIONS
+from consilium.gateway.protocols.writes.schema import VERSIONS
 from consilium.ingest.matching.patient_index import _version_marker
 from consilium.ingest.matching.tables import ACCOUNTS, TERMS
 from consilium.testkit.local_cluster import LocalCluster

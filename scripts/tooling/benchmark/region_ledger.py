@@ -33,7 +33,7 @@ from consilium.contracts.records import records, rekeying
 from consilium.contracts.registry import operation
 from consilium.contracts.writing.segments import AnchorSegment
 from consilium.database import open_database
-from consilium.gateway.oversight import access_tables, accesses
+from consilium.gateway.workflows.oversight import access_tables, accesses
 from consilium.ledger import codec, execution
 from consilium.ledger.batch import seal_batch
 from consilium.ledger.crypto import SigningKey, is_group_point

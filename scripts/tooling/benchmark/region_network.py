@@ -26,8 +26,8 @@ from consilium.client import consent
 from consilium.config.simulated_clock import CLOCK_FILE
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import open_database
-from consilium.gateway.applications.roles import declared_roles
-from consilium.gateway.oversight.routes import with_built_in
+from consilium.gateway.protocols.applications.roles import declared_roles
+from consilium.gateway.workflows.oversight.routes import with_built_in
 from consilium.node.backup.create import set_up
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.retry import Retry

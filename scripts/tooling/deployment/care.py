@@ -34,7 +34,7 @@ from scripts.tooling.deployment.operations import Network, institution_id
 from tests.portal.demo import Demo
 from tests.portal.http_journey import HttpJourney
 from tests.portal.journey_network import REVIEWER, STAFF
-from tests.unit.gateway.smart.hospital import Provider
+from tests.unit.gateway.protocols.smart.hospital import Provider
 
 HTTPS_PORT: Final = 443
 REASON: Final = {"Access-Reason": "Booked%20visit"}

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from consilium.gateway.search import includes, query
-from consilium.gateway.search.parameters import COMMON, parameters, types
+from consilium.gateway.protocols.search import includes, query
+from consilium.gateway.protocols.search.parameters import COMMON, parameters, types
 from scripts.tooling.docs.markdown import code, table
 
 

@@ -5,7 +5,7 @@
 
 DEFINITIONS_DIR is the folder `package` of HL7's own npm package `hl7.fhir.r4.examples` 4.0.1, of which it reads
 SearchParameter-*.json, CompartmentDefinition-patient.json and StructureDefinition-*.json. Run it by hand: the R4
-definitions are final. It writes `parameters_r4.json` and `summaries_r4.json` in gateway/search/, and beside
+definitions are final. It writes `parameters_r4.json` and `summaries_r4.json` in gateway/protocols/search/, and beside
 their tests `hl7_parameters.json`, which has HL7's words for the same parameters.
 
 Each parameter has an expression of FHIRPath. HL7 needs few forms of it here, so it is compiled to paths through JSON,
@@ -31,7 +31,7 @@ from typing import Any
 from consilium.formats.fhir import definitions
 
 PROJECT = Path(__file__).resolve().parents[3]
-OUTPUT = PROJECT / "src" / "consilium" / "gateway" / "search"
+OUTPUT = PROJECT / "src" / "consilium" / "gateway" / "protocols" / "search"
 COMMON = "Resource"
 REFERENCED_TYPES = (
     "Device",
@@ -49,7 +49,7 @@ REFERENCED_TYPES = (
 refer to them, and Task, which HL7 left out.
 """
 
-TESTS = PROJECT / "tests" / "unit" / "gateway" / "search"
+TESTS = PROJECT / "tests" / "unit" / "gateway" / "protocols" / "search"
 EXAMPLES = re.compile(r"/example|-extensions-|-genetic-")
 """Matches HL7's example and extension search parameters, whose elements exist only in a profile."""
 

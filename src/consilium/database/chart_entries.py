@@ -1,7 +1,7 @@
 """The store of the FHIR resources that applications have filed, and that wait for the gateway to record them.
 
-Applications use `appkit.filing`, and the gateway's part is `gateway.writes.filed_entries`. The functions here block,
-and raise Refused `database.*`.
+Applications use `appkit.filing`, and the gateway's part is `gateway.protocols.writes.filed_entries`.
+The functions here block, and raise Refused `database.*`.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.shared.core.capability import DeclaredCapabilities
 
 _US_CORE: Final = "http://hl7.org/fhir/us/core"
 _IPA: Final = "http://hl7.org/fhir/uv/ipa"

@@ -30,7 +30,7 @@ from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.writing import standing
 from consilium.database import open_database, staff_reads
-from consilium.gateway.applications.settings import SETTINGS_FILE
+from consilium.gateway.protocols.applications.settings import SETTINGS_FILE
 from consilium.ledger.errors import Refused
 from consilium.testkit.synthetic.studies import study_uid
 from tests.cluster.access_table import business, notices, opt_outs

@@ -26,7 +26,7 @@ from consilium.contracts.access.death import VETO_MS
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.classes import HIV
 from consilium.formats.fhir.letters import ADDRESSEE
-from consilium.gateway.patient_apps.guests import PASSCODE, approval_digest
+from consilium.gateway.protocols.patient_apps.guests import PASSCODE, approval_digest
 from consilium.runtime.net.ports import reserve_port
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.studies import STOW_TYPE, generate_study, stow_body

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 from tests.cluster.application_gateway import LOCAL_POLL
 from tests.unit.formats.decision_support.examples import concept
-from tests.unit.gateway.inbox.fixtures import result
+from tests.unit.gateway.workflows.inbox.fixtures import result
 
 TESTS = {"general": "loinc|2823-3|Potassium", "hiv": "loinc|75622-1|HIV 1 and 2 tests"}
 UNKNOWN_ITEM = {"id": "0" * 32, "version": 1}

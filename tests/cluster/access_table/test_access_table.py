@@ -6,7 +6,7 @@ import pytest
 
 from consilium.appkit import plugins
 from consilium.appkit.policy.operations import OperationClass
-from consilium.gateway.rest.route_classes import route_class
+from consilium.gateway.protocols.rest.route_classes import route_class
 from consilium.ledger.errors import Refused
 from consilium.node.rpc.method_classes import METHOD_CLASSES
 from consilium.node.rpc.methods import METHODS
@@ -15,7 +15,7 @@ from tests.cluster.access_table.hospital import running_hospital
 from tests.cluster.access_table.ledger_classes import LEDGER_CLASSES
 from tests.cluster.access_table.page import ACTORS, read_rows
 from tests.support.databases import database as database, database_url as database_url
-from tests.unit.gateway.gate.every_route_fixtures import complete_gateway
+from tests.unit.gateway.shared.gate.every_route_fixtures import complete_gateway
 
 pytestmark = pytest.mark.extended
 

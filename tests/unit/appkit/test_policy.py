@@ -7,7 +7,7 @@ from consilium.appkit.policy.licences import Licence
 from consilium.appkit.policy.roles import parse_roles, require_known_names, shipped_roles
 from consilium.cli.gateway.roles import application_roles
 from consilium.contracts.kernel.classes import GENERAL, HIV
-from consilium.gateway.applications.roles import StaffRoles
+from consilium.gateway.protocols.applications.roles import StaffRoles
 from consilium.ledger.errors import Refused
 
 CLERK, PHARMACIST = "claims.billing-clerk", "prescription.pharmacist"

@@ -15,7 +15,7 @@ ROOT = typer.main.get_command(app)
 RESTORE_HOOKS = (
     "applications/devices/database/schema.py",
     "applications/supply/database/schema.py",
-    "gateway/smart/schema.py",
+    "gateway/protocols/smart/schema.py",
     "ingest/matching/tables.py",
 )
 SOURCES = [

@@ -9,8 +9,8 @@ from consilium.applications.questions.database.tables import AnswerTables
 from consilium.applications.trials.database import schema as trials
 from consilium.applications.trials.database.tables import LogTables
 from consilium.applications.trials.database.values import Asked, Person
-from consilium.gateway.audit import log
-from consilium.gateway.staff import draft_store, handovers
+from consilium.gateway.protocols.audit import log
+from consilium.gateway.workflows.staff import draft_store, handovers
 from consilium.ledger.errors import Refused
 
 ADA, BEA = b"a" * 16, b"b" * 16

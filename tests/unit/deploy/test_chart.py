@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 import consilium
-from consilium.gateway.audit import spool
+from consilium.gateway.protocols.audit import spool
 from consilium.runtime.files import SECRET_MODE
 from tests.support.deployed import DEPLOY, parse_command, program, strict_problems, unknown_variables
 

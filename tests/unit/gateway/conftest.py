@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from consilium.gateway.charts.chart import OpenChart
+from consilium.gateway.shared.charts.chart import OpenChart
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.unit.gateway.endpoints import FakeCharts, FhirEndpoint, chart_of, served
 

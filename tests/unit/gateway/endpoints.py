@@ -20,12 +20,12 @@ from aiohttp import web
 
 from consilium.client.session import Session
 from consilium.gateway.app.server import routes_of
-from consilium.gateway.charts.assembly import ChartRecord, assemble_chart
-from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.charts.provenance import NO_INSTITUTIONS, Institutions
-from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.rest.app import application
-from consilium.gateway.rest.senders import SENDERS, SenderView
+from consilium.gateway.protocols.rest.app import application
+from consilium.gateway.protocols.rest.senders import SENDERS, SenderView
+from consilium.gateway.shared.charts.assembly import ChartRecord, assemble_chart
+from consilium.gateway.shared.charts.chart import Entry, OpenChart
+from consilium.gateway.shared.charts.provenance import NO_INSTITUTIONS, Institutions
+from consilium.gateway.shared.core.requester import FhirRequester
 from consilium.ingest.readers.input_files import read_chart
 from consilium.ledger.errors import Refused
 

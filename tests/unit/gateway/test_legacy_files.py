@@ -12,19 +12,19 @@ from joserfc.jwk import RSAKey
 from consilium.client.crypto import boxes
 from consilium.client.rpc import Cursor
 from consilium.database.registry import built_in_schemas
-from consilium.gateway.bulk.wards.list_store import PatientListStore
-from consilium.gateway.consent.drafts import Drafts
-from consilium.gateway.core.subscribers import Subscriber
-from consilium.gateway.smart import store as logins
-from consilium.gateway.smart.client_registry import Clients
-from consilium.gateway.smart.schema import BROWSER_KEYS
-from consilium.gateway.smart.signing_key import load_signing_key
-from consilium.gateway.staff import draft_texts, patients
-from consilium.gateway.staff.draft_store import DraftStore
-from consilium.gateway.staff.handovers import Handovers
-from consilium.gateway.subscriptions import store as subscriptions, topics
-from consilium.gateway.subscriptions.legacy import SETTINGS_KEY
-from consilium.gateway.subscriptions.requests import Asked
+from consilium.gateway.protocols.bulk.wards.list_store import PatientListStore
+from consilium.gateway.protocols.consent.drafts import Drafts
+from consilium.gateway.protocols.smart import store as logins
+from consilium.gateway.protocols.smart.client_registry import Clients
+from consilium.gateway.protocols.smart.schema import BROWSER_KEYS
+from consilium.gateway.protocols.smart.signing_key import load_signing_key
+from consilium.gateway.protocols.subscriptions import store as subscriptions, topics
+from consilium.gateway.protocols.subscriptions.legacy import SETTINGS_KEY
+from consilium.gateway.protocols.subscriptions.requests import Asked
+from consilium.gateway.shared.core.subscribers import Subscriber
+from consilium.gateway.workflows.staff import draft_texts, patients
+from consilium.gateway.workflows.staff.draft_store import DraftStore
+from consilium.gateway.workflows.staff.handovers import Handovers
 from consilium.ledger.errors import Refused
 from consilium.runtime.locks import folder_lock
 from tests.unit.gateway.stored import count, stored_bytes

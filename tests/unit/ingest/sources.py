@@ -13,10 +13,10 @@ from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records.records import general_compartment
 from consilium.database import wallet_folder
 from consilium.database.managed_wallets import ManagedWallets
-from consilium.gateway.mllp.frames import Frame
-from consilium.gateway.mllp.handler import MessageHandler
-from consilium.gateway.mllp.message_store import ActiveRecordStore
-from consilium.gateway.mllp.record_ids import RecordIds
+from consilium.gateway.protocols.mllp.frames import Frame
+from consilium.gateway.protocols.mllp.handler import MessageHandler
+from consilium.gateway.protocols.mllp.message_store import ActiveRecordStore
+from consilium.gateway.protocols.mllp.record_ids import RecordIds
 from consilium.ingest.importer import import_bundle
 from consilium.ingest.intake import Intake
 from consilium.ingest.managed_accounts import ManagedAccounts

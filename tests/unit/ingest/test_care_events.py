@@ -9,7 +9,7 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import care_relationships, recorded_deaths
 from consilium.database.care_relationships import AFTER_CARE_MS, BEFORE_CARE_MS
-from consilium.gateway.ihe.backfill import IndexBackfill
+from consilium.gateway.protocols.ihe.backfill import IndexBackfill
 from consilium.ingest.matching.care_events import care_of
 from consilium.ingest.queue.api import Change
 from consilium.ledger.errors import Refused

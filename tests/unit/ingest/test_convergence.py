@@ -15,7 +15,7 @@ from consilium.ingest.queue.inbox import Inbox
 from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ingest.validation.source_versions import SourceVersion
-from tests.unit.gateway.writes.desk import FHIR, desk_at
+from tests.unit.gateway.protocols.writes.desk import FHIR, desk_at
 from tests.unit.ingest.queue.pipeline_fixtures import (
     Ended,
     database_setting as database_setting,

@@ -18,8 +18,8 @@ from consilium.applications.vaccination.model.dose import is_same_name
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.formats.person_matching import traits
 from consilium.formats.person_matching.check import check_identity
-from consilium.gateway.bulk.match.local_match import find_local
-from consilium.gateway.ihe.backfill import IndexBackfill
+from consilium.gateway.protocols.bulk.match.local_match import find_local
+from consilium.gateway.protocols.ihe.backfill import IndexBackfill
 from consilium.ingest.importer import import_bundle
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.legacy_traits import decode, encode

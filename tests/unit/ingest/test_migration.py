@@ -9,8 +9,13 @@ from contextlib import closing
 from consilium.appkit import plugins
 from consilium.client.crypto import boxes
 from consilium.formats.person_matching.traits import read_traits
-from consilium.gateway.connector.state_store import ResourceState, SyncStateStore, SyncStatus, source_name
-from consilium.gateway.mllp.message_store import ActiveRecordStore
+from consilium.gateway.protocols.connector.state_store import (
+    ResourceState,
+    SyncStateStore,
+    SyncStatus,
+    source_name,
+)
+from consilium.gateway.protocols.mllp.message_store import ActiveRecordStore
 from consilium.ingest.matching import legacy_traits
 from consilium.ingest.matching.journal import (
     Confirmation,

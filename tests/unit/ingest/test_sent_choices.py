@@ -15,10 +15,10 @@ from consilium.config.sections.gateway import Hl7Sender
 from consilium.database.exchange import forms, registrations
 from consilium.database.exchange.schema import REGISTRATIONS
 from consilium.formats import dates
-from consilium.gateway.mllp.frames import Frame
-from consilium.gateway.mllp.handler import MessageHandler
-from consilium.gateway.mllp.message_store import ActiveRecordStore
-from consilium.gateway.mllp.record_ids import RecordIds
+from consilium.gateway.protocols.mllp.frames import Frame
+from consilium.gateway.protocols.mllp.handler import MessageHandler
+from consilium.gateway.protocols.mllp.message_store import ActiveRecordStore
+from consilium.gateway.protocols.mllp.record_ids import RecordIds
 from consilium.ingest.choice_sheet import read_sheet
 from consilium.ingest.consent.choices import stated_choice
 from consilium.ingest.matching import exchange_backfill
@@ -27,7 +27,7 @@ from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import network
-from tests.unit.gateway.writes.desk import desk_at
+from tests.unit.gateway.protocols.writes.desk import desk_at
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.sources import NORA, Sources, hl7
 

@@ -18,7 +18,7 @@ from consilium.client.rpc import Released
 from consilium.client.rpc.proxy import ProxyClient
 from consilium.contracts.access import consent
 from consilium.contracts.kernel.conditions import Condition
-from consilium.gateway.consent.intake import take_consent
+from consilium.gateway.protocols.consent.intake import take_consent
 from consilium.ingest.consent.fhir_import import Known
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, empty_network

@@ -7,7 +7,7 @@ import pytest
 from consilium.appkit.demo_network import DemoSite
 from consilium.appkit.policy.roles import PRIVACY_OFFICER
 from consilium.client.events import events_of
-from consilium.gateway.oversight.access_tables import ACCESSES
+from consilium.gateway.workflows.oversight.access_tables import ACCESSES
 from scripts.tooling.benchmark import region_network
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended, pytest.mark.cluster]

@@ -1,4 +1,4 @@
-// An app's authorisation request at the institution's gateway (gateway/patient_apps/), and the patient's decision on it.
+// An app's authorisation request at the institution's gateway (gateway/protocols/patient_apps/), and the patient's decision on it.
 
 import { dismiss, invite } from "../../client/guests.js";
 import { tagged } from "../../client/hash.js";

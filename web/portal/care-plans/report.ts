@@ -1,4 +1,4 @@
-// The gateway's report of a patient's plans (gateway/care_plans/progress_routes.py), and the parts that staff pages share.
+// The gateway's report of a patient's plans (gateway/workflows/care_plans/progress_routes.py), and the parts that staff pages share.
 
 import type { Occurrence, Status } from "../../clinical/care-plans.ts";
 import { moment, recordedDay } from "../parts/language.js";

@@ -1,4 +1,4 @@
-// Lets a treating clinician accept a delivery of unconfirmed records for her institution (gateway/charts/acceptance.py).
+// Lets a treating clinician accept a delivery of unconfirmed records for her institution (gateway/shared/charts/acceptance.py).
 
 import { html, nothing } from "lit";
 import { record } from "../../client/notes.js";

@@ -1,4 +1,4 @@
-// Offers codes from the institution's tables while a clinician types an allergen or a problem (gateway/staff/codes.py).
+// Offers codes from the institution's tables while a clinician types an allergen or a problem (gateway/workflows/staff/codes.py).
 
 import type { ReactiveControllerHost } from "lit";
 import type { Field } from "../parts/form.ts";

@@ -7,7 +7,7 @@ import { nameIn, type Names } from "./fields.ts";
 /** The choices on which other fields depend, by field name. */
 export type Draft = Record<string, string>;
 
-/** A vote that an application offers (gateway/oversight/direct_votes.py). Without choices, the operator uploads the file of `command`. */
+/** A vote that an application offers (gateway/workflows/oversight/direct_votes.py). Without choices, the operator uploads the file of `command`. */
 export interface ApplicationVote {
   operation: string;
   choices: Record<string, string> | null;
@@ -119,7 +119,7 @@ const sharingFields = ({ names, voters }: ProposalOptions): Field[] => [
 
 const aboutInstitution: Kind = { fields: (options) => institutionFields(options), change: (values) => ({ institution: institutionOf(values) }) };
 
-/** The keys are the kinds of gateway/oversight/proposals.py. A test compares them with the ledger's contracts. */
+/** The keys are the kinds of gateway/workflows/oversight/proposals.py. A test compares them with the ledger's contracts. */
 const KINDS: Record<string, Kind> = {
   ChangeSettings: { fields: ({ draft }) => settingFields(draft["setting"] ?? ""), change: changedSetting },
   ChangeReplication: {

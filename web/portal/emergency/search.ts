@@ -1,4 +1,4 @@
-// Finds a patient's accounts at all providers before an emergency is declared (gateway/exchange/emergency_routes.py).
+// Finds a patient's accounts at all providers before an emergency is declared (gateway/workflows/exchange/emergency_routes.py).
 
 import { html, nothing, type TemplateResult } from "lit";
 import { type Field, form, type FormValues } from "../parts/form.ts";

@@ -1,5 +1,5 @@
 // *Doubtful matches*: a reviewer decides whether one of our patients and another provider's are one person
-// (gateway/exchange/review_routes.py). `#/matches/50` skips the oldest 50.
+// (gateway/workflows/exchange/review_routes.py). `#/matches/50` skips the oldest 50.
 
 import { html, nothing } from "lit";
 import { repeat } from "lit/directives/repeat.js";

@@ -1,4 +1,4 @@
-// The console's *Sharing*: how many of the institution's patients were found at other providers (gateway/oversight/sharing.py).
+// The console's *Sharing*: how many of the institution's patients were found at other providers (gateway/workflows/oversight/sharing.py).
 
 import { html } from "lit";
 import { keyFigures, number, WorkPage } from "../parts/kit.ts";

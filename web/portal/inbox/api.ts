@@ -1,4 +1,4 @@
-// The gateway's routes for the inbox, teams and following (gateway/inbox/).
+// The gateway's routes for the inbox, teams and following (gateway/workflows/inbox/).
 
 import { Api, type Query } from "../parts/api.ts";
 import type { Shift } from "../shift/shift.js";

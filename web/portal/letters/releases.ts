@@ -1,4 +1,4 @@
-// A patient's letters that their addressees cannot read, and the consent that releases one (gateway/letters/releases.py).
+// A patient's letters that their addressees cannot read, and the consent that releases one (gateway/workflows/letters/releases.py).
 
 import { replaceConsents } from "../../client/conditional-consents.ts";
 import { stands } from "../../client/consents.js";

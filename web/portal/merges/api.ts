@@ -1,4 +1,4 @@
-// The gateway's routes for merging patients (gateway/review/merge_routes.py).
+// The gateway's routes for merging patients (gateway/workflows/review/merge_routes.py).
 
 import type { Fhir } from "../../client/fhir.js";
 

@@ -4,7 +4,7 @@ import { invitations } from "../../client/guests.js";
 
 /** @typedef {import("../../client/session.js").Session} Session */
 
-/** The passcode of every app's link (gateway/patient_apps/guests.py). It is no secret: it tells apps from people. */
+/** The passcode of every app's link (gateway/protocols/patient_apps/guests.py). It is no secret: it tells apps from people. */
 export const APP_PASSCODE = "SMART app";
 
 /** @param {{passcode: string}} invitation */

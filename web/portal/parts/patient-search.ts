@@ -1,4 +1,4 @@
-// The requests behind the patient picker (gateway/staff/patient_search.py).
+// The requests behind the patient picker (gateway/workflows/staff/patient_search.py).
 
 import type { Session } from "../../client/session.js";
 import type { Shift } from "../shift/shift.js";

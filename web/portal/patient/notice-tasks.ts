@@ -15,7 +15,7 @@ import { type Notice, positionOf } from "./notices.ts";
 const NOTICES_MAX = 3;
 /** On a new device, older records do not count as new. */
 const NEW_RECORD_MS = 30 * 86_400_000;
-/** The clinicians who follow her are warned at the same time (gateway/inbox/access_warnings.py). */
+/** The clinicians who follow her are warned at the same time (gateway/workflows/inbox/access_warnings.py). */
 const REMINDER_MS = 5 * 86_400_000;
 
 /** Returns the kind of task that a notice is, or nothing if it is only information. */

@@ -5,7 +5,7 @@ import { t } from "../parts/language.js";
 import type { ClinicianSource } from "./clinician-source.ts";
 import { SourceElement } from "./source-element.ts";
 
-/** The limits of gateway/gate/reasons.py. */
+/** The limits of gateway/shared/gate/reasons.py. */
 const REASON_CHARS_MIN = 3;
 const REASON_CHARS_MAX = 200;
 

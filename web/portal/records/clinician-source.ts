@@ -17,7 +17,7 @@ interface ExchangeSummary {
   is_unasked: boolean;
 }
 
-/** The response to `GET /staff/charts/PATIENT` (gateway/staff/chart_status.py). */
+/** The response to `GET /staff/charts/PATIENT` (gateway/workflows/staff/chart_status.py). */
 interface ChartStatus {
   mark: string;
   outdated: boolean;
@@ -54,7 +54,7 @@ interface OpenedChart {
   highlights?: Record<string, SourceRecord["highlight"]>;
 }
 
-/** An entry of the response to `GET /staff/copies/PATIENT` (gateway/staff/copy_progress.py). */
+/** An entry of the response to `GET /staff/copies/PATIENT` (gateway/workflows/staff/copy_progress.py). */
 export interface CopyProgress {
   resource: string;
   total_bytes: number;

@@ -1,4 +1,4 @@
-// The gateway's routes for the review queue (gateway/review/routes.py).
+// The gateway's routes for the review queue (gateway/workflows/review/routes.py).
 
 import type { Fhir } from "../../client/fhir.js";
 

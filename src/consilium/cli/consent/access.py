@@ -38,8 +38,8 @@ from consilium.client.user_files import SECRET_MODE, private_folder, write_over
 from consilium.contracts.descriptions import BASES
 from consilium.contracts.people.identity import IDENTITIES, PATIENT
 from consilium.contracts.records.records import COMPARTMENTS
-from consilium.gateway.consent import audit_events
-from consilium.gateway.oversight import audit_export
+from consilium.gateway.protocols.consent import audit_events
+from consilium.gateway.workflows.oversight import audit_export
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt

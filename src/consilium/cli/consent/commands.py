@@ -35,7 +35,12 @@ from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.access.consent import Effect, Provision
 from consilium.contracts.kernel.classes import GENERAL, NAMES
 from consilium.contracts.people.identity import IDENTITIES, PRACTITIONER
-from consilium.gateway.consent.description import OTHER_DENIAL, PERSONAL_DENIAL, WITHOUT_END_MS, sentences
+from consilium.gateway.protocols.consent.description import (
+    OTHER_DENIAL,
+    PERSONAL_DENIAL,
+    WITHOUT_END_MS,
+    sentences,
+)
 from consilium.ingest.consent.fhir_import import Draft
 from consilium.ledger.errors import Refused
 

@@ -34,9 +34,9 @@ from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.kernel.settings import DEFAULTS, SETTINGS
 from consilium.formats import strict
-from consilium.gateway.consent.description import sentences
-from consilium.gateway.consent.fhir_export import write_consent
-from consilium.gateway.consent.intake import CONSENT_BYTES_MAX, original_payload
+from consilium.gateway.protocols.consent.description import sentences
+from consilium.gateway.protocols.consent.fhir_export import write_consent
+from consilium.gateway.protocols.consent.intake import CONSENT_BYTES_MAX, original_payload
 from consilium.ingest.consent.actors import identities_in, reference_of_identity, references_in
 from consilium.ingest.consent.fhir_import import DEFAULT_PURPOSES, Draft, Known, read_consent
 from consilium.ingest.consent.normalisation import consent_from_json

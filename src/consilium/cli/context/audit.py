@@ -9,13 +9,13 @@ from consilium.appkit.cli.output import one_line
 
 if TYPE_CHECKING:
     from consilium.database import Database
-    from consilium.gateway.audit.trail import AuditTrail
-    from consilium.gateway.review.actions import Reviewer
+    from consilium.gateway.protocols.audit.trail import AuditTrail
+    from consilium.gateway.workflows.review.actions import Reviewer
 
 
 def reviewer_of(name: str) -> Reviewer:
     """Return the user who runs the command, with the name that they have given."""
-    from consilium.gateway.review.actions import Reviewer
+    from consilium.gateway.workflows.review.actions import Reviewer
 
     try:
         user = f"user {getpass.getuser()}"
@@ -26,7 +26,7 @@ def reviewer_of(name: str) -> Reviewer:
 
 def audit_trail_of(database: Database) -> AuditTrail | None:
     """Return the institution's audit trail. A running gateway delivers its events later."""
-    from consilium.gateway.audit.trail import AuditTrail
+    from consilium.gateway.protocols.audit.trail import AuditTrail
 
     config, wallet = database.config, database.wallet
     if config is None or wallet is None:

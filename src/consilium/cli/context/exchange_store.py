@@ -32,7 +32,7 @@ def exchange_database(node: Node) -> Iterator[Database]:
 
 async def audit(database: Database, description: str, name: str, patients: Collection[bytes] = ()) -> None:
     """Write an operator's action to the audit log."""
-    from consilium.gateway.audit.events import REVIEW, Activity
+    from consilium.gateway.protocols.audit.events import REVIEW, Activity
 
     if (trail := await asyncio.to_thread(audit_trail_of, database)) is not None:
         await trail.record(Activity(REVIEW, description, system=reviewer_of(name).name, patients=patients))

@@ -87,8 +87,8 @@ def _store_staff_and_list(
     patient_list: Mapping[str, Any],
 ) -> None:
     from consilium.database import open_database
-    from consilium.gateway.bulk.wards.list_store import PatientListStore
-    from consilium.gateway.smart.store import Person, Store
+    from consilium.gateway.protocols.bulk.wards.list_store import PatientListStore
+    from consilium.gateway.protocols.smart.store import Person, Store
 
     with open_database(node.config(), hospital) as database:
         for name, practitioner in ids_by_name.items():

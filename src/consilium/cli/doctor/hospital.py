@@ -23,7 +23,7 @@ def fhir_connector(node: ExaminedNode) -> Iterator[Finding]:
     status = None
     if was_created(node.config):
         from consilium.database import open_database
-        from consilium.gateway.connector.status import statuses
+        from consilium.gateway.protocols.connector.status import statuses
 
         try:
             with open_database(node.config, open_wallet(node.config)) as database:

@@ -97,7 +97,7 @@ def _is_pilot(node: ExaminedNode) -> bool:
 
 
 def _setting_gaps(config: Config) -> Iterator[Gap]:
-    from consilium.gateway.applications.settings import SETTINGS_FILE
+    from consilium.gateway.protocols.applications.settings import SETTINGS_FILE
 
     yield from (Gap(problem, True) for problem in missing_safeguards(config))
     settings_path = config.folder / SETTINGS_FILE

@@ -44,9 +44,9 @@ def read_registrations(config: Config) -> Registrations:
     from consilium.appkit.policy.roles import shipped_roles
     from consilium.cli.gateway.roles import application_roles
     from consilium.database import open_database, terminology
-    from consilium.gateway.applications.roles import StaffRoles, administers
-    from consilium.gateway.smart.client_registry import Clients
-    from consilium.gateway.smart.store import Store
+    from consilium.gateway.protocols.applications.roles import StaffRoles, administers
+    from consilium.gateway.protocols.smart.client_registry import Clients
+    from consilium.gateway.protocols.smart.store import Store
     from consilium.runtime.clock import wall_ms
 
     directory_roles = frozenset[str]().union(*roles_by_group(config.login.group_roles).values())

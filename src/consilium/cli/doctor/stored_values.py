@@ -44,9 +44,9 @@ def warnings(node: ExaminedNode) -> list[str]:
 
 
 def _in_files(node: ExaminedNode) -> Iterator[str]:
-    from consilium.gateway.applications.settings import SETTINGS_FILE, ApplicationSettings
-    from consilium.gateway.care_plans.library import FOLDER, Library
-    from consilium.gateway.oversight.routes import with_built_in
+    from consilium.gateway.protocols.applications.settings import SETTINGS_FILE, ApplicationSettings
+    from consilium.gateway.workflows.care_plans.library import FOLDER, Library
+    from consilium.gateway.workflows.oversight.routes import with_built_in
 
     folder = node.config.folder
     if (folder / FOLDER).exists():
@@ -64,7 +64,7 @@ def _in_database(database: Database) -> Iterator[str]:
     from consilium.database import terminology
     from consilium.formats.decision_support import rule_files
     from consilium.formats.terminology import table_files
-    from consilium.gateway.applications.roles import StaffRoles
+    from consilium.gateway.protocols.applications.roles import StaffRoles
 
     database.prepare(terminology.SCHEMA)
     with database.read() as transaction:

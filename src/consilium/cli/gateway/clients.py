@@ -16,7 +16,7 @@ from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.cli.gateway.database import database_of, listing_of, require_in_backup
-from consilium.gateway.smart.clients import (
+from consilium.gateway.protocols.smart.clients import (
     ARCHIVE_SCOPE,
     PATIENT_APP_SCOPE,
     PATIENT_REQUEST,
@@ -27,12 +27,12 @@ from consilium.gateway.smart.clients import (
     describe_client,
     digest_secret,
 )
-from consilium.gateway.smart.keysets import JSON_BYTES_MAX, key_set
+from consilium.gateway.protocols.smart.keysets import JSON_BYTES_MAX, key_set
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import read_bounded, read_secret
 
 if TYPE_CHECKING:
-    from consilium.gateway.smart.client_registry import Clients
+    from consilium.gateway.protocols.smart.client_registry import Clients
 
 app = group()
 
@@ -103,7 +103,7 @@ class Registration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit
 
 @contextmanager
 def _open_clients(node: Path) -> Iterator[Clients]:
-    from consilium.gateway.smart.client_registry import Clients
+    from consilium.gateway.protocols.smart.client_registry import Clients
 
     with database_of(node) as database:
         yield Clients(database)
@@ -256,7 +256,7 @@ def list_(node: options.NodeFolder) -> Answer:
 @reported
 def remove(identifier: IdArgument, node: options.NodeFolder) -> Answer:
     """Remove a client application. Its tokens become invalid immediately."""
-    from consilium.gateway.smart.client_registry import Clients
+    from consilium.gateway.protocols.smart.client_registry import Clients
 
     with database_of(node) as database:
         Clients(database).remove(identifier)

@@ -116,7 +116,7 @@ def start(
 @reported
 def replace_key(node: options.NodeFolder) -> Answer:
     """Replace the key that signs ID tokens, for example after it has leaked. Then restart every gateway."""
-    from consilium.gateway.smart.signing_key import replace_signing_key
+    from consilium.gateway.protocols.smart.signing_key import replace_signing_key
 
     with database_of(node) as database:
         key = replace_signing_key(database)

@@ -23,7 +23,7 @@ from consilium.node.membership.genesis import ceremony
 
 if TYPE_CHECKING:
     from consilium.config.loader import Config
-    from consilium.gateway.connector.source import Source
+    from consilium.gateway.protocols.connector.source import Source
 
 EPILOG: Final = example(
     "consilium gateway follow https://ehr.st-anna.example/fhir --node demo/node-0",
@@ -121,8 +121,8 @@ def _build_source(
     Raises:
         Refused: `config.*`, or `following.bad_source`, also if a configured patient list would be ignored.
     """
-    from consilium.gateway.connector import keys
-    from consilium.gateway.connector.source import Source
+    from consilium.gateway.protocols.connector import keys
+    from consilium.gateway.protocols.connector.source import Source
 
     section = config.follow
     if url and section.url and url.rstrip("/") != section.url.rstrip("/"):
@@ -163,7 +163,7 @@ def _build_source(
 
 
 def _generate_key(path: Path) -> Answer:
-    from consilium.gateway.connector import keys
+    from consilium.gateway.protocols.connector import keys
 
     try:
         public_key_set = keys.public_set(keys.make(path))
@@ -180,7 +180,7 @@ def _status(config: Config) -> Answer:
     """Return the connector's status for every server that this node has imported from."""
     from consilium.cli.context.nodes import wallet_of
     from consilium.database import open_database
-    from consilium.gateway.connector.status import statuses
+    from consilium.gateway.protocols.connector.status import statuses
 
     with open_database(config, wallet_of(config)) as database:
         connector_statuses = statuses(database)

@@ -23,7 +23,7 @@ from consilium.config.sections import TABLE_LISTS
 from consilium.config.sections.node import NodeSection, RpcSection
 from consilium.database import wallet_folder
 from consilium.database.layout import ID_FILE
-from consilium.gateway.applications.settings import SETTINGS_FILE, ApplicationSettings
+from consilium.gateway.protocols.applications.settings import SETTINGS_FILE, ApplicationSettings
 from consilium.ledger.errors import Refused
 from consilium.runtime import disk_errors, files
 
@@ -165,8 +165,8 @@ def _optional_names(node_folder: Path) -> list[str]:
     A file that the applications' settings name outside the folder must have the same path on the gateway's machine.
     """
     from consilium.appkit import plugins
-    from consilium.gateway.care_plans import library
-    from consilium.gateway.oversight.routes import with_built_in
+    from consilium.gateway.workflows.care_plans import library
+    from consilium.gateway.workflows.oversight.routes import with_built_in
 
     paths = [Path(CARD_FILE), Path(SETTINGS_FILE)]
     paths += [

@@ -45,8 +45,8 @@ SubjectArgument = Annotated[str, argument("SUBJECT", "The user's subject id in t
 
 def application_roles() -> list[str]:
     """Return the names of the installed applications' roles."""
-    from consilium.gateway.applications.roles import declared_roles
-    from consilium.gateway.oversight.routes import with_built_in
+    from consilium.gateway.protocols.applications.roles import declared_roles
+    from consilium.gateway.workflows.oversight.routes import with_built_in
 
     return list(declared_roles(with_built_in(plugins.routes())))
 
@@ -55,7 +55,7 @@ def application_roles() -> list[str]:
 @reported_lookup
 def list_(node: options.NodeFolder) -> Answer:
     """List the shipped roles and your own, with what each allows outside its application's pages."""
-    from consilium.gateway.applications.roles import StaffRoles
+    from consilium.gateway.protocols.applications.roles import StaffRoles
 
     with database_of(node) as database:
         roles = {**shipped_roles(), **StaffRoles(database).definitions()}
@@ -81,7 +81,7 @@ def load(
     node: options.NodeFolder,
 ) -> Answer:
     """Replace the roles that your institution has defined. The change applies to the next request."""
-    from consilium.gateway.applications.roles import StaffRoles
+    from consilium.gateway.protocols.applications.roles import StaffRoles
 
     roles = parse_roles(read_toml(file, CONFIG_BYTES_MAX).document, application_roles())
     with database_of(node) as database:
@@ -124,10 +124,10 @@ async def explain(
 
     The patient's consents and denials, and the token's scopes, can still forbid what the roles allow.
     """
-    from consilium.gateway.applications.roles import StaffRoles
-    from consilium.gateway.core.requester import TREATMENT, FhirRequester
-    from consilium.gateway.gate.role_limits import limited_to
-    from consilium.gateway.smart.store import Store
+    from consilium.gateway.protocols.applications.roles import StaffRoles
+    from consilium.gateway.protocols.smart.store import Store
+    from consilium.gateway.shared.core.requester import TREATMENT, FhirRequester
+    from consilium.gateway.shared.gate.role_limits import limited_to
 
     rule = Rule((action,), (resource_type or ANY,), (category,))
     try:

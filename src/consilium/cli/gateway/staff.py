@@ -29,8 +29,8 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
 if TYPE_CHECKING:
-    from consilium.gateway.applications.roles import StaffRoles
-    from consilium.gateway.smart.store import Person, Store
+    from consilium.gateway.protocols.applications.roles import StaffRoles
+    from consilium.gateway.protocols.smart.store import Person, Store
 
 RENEWAL_BATCH_SIZE: Final = 16
 
@@ -39,14 +39,14 @@ app = group()
 
 @contextmanager
 def _open_logins(node: Path, wallet: Wallet | None = None) -> Iterator[Store]:
-    from consilium.gateway.smart.store import Store
+    from consilium.gateway.protocols.smart.store import Store
 
     with database_of(node, wallet) as database:
         yield Store(database, wall_ms)
 
 
 def _roles(store: Store) -> StaffRoles:
-    from consilium.gateway.applications.roles import StaffRoles
+    from consilium.gateway.protocols.applications.roles import StaffRoles
 
     return StaffRoles(store.database)
 
@@ -97,7 +97,7 @@ async def add(
         )
 
     def save_login() -> None:
-        from consilium.gateway.smart.store import Person
+        from consilium.gateway.protocols.smart.store import Person
 
         with _open_logins(folder, session.wallet) as store:
             _require_defined(store, role or ())
@@ -158,7 +158,7 @@ async def standby(session: Session, chosen: Node, subject: SubjectArgument) -> A
     revoke it.
     """
     from consilium.client.operations.identity.identity import add_key
-    from consilium.gateway.smart.staff_keys import permanent_wallets
+    from consilium.gateway.protocols.smart.staff_keys import permanent_wallets
 
     def standby_wallet() -> Wallet:
         with _open_logins(config_of(chosen).folder) as store:
@@ -182,7 +182,7 @@ async def renew(session: Session, chosen: Node) -> Answer:
 
     Run `consilium keys replace` first, and restart the gateways afterwards. It is safe to repeat.
     """
-    from consilium.gateway.smart.staff_keys import renew_keys
+    from consilium.gateway.protocols.smart.staff_keys import renew_keys
 
     def load_people() -> list[Person]:
         with _open_logins(config_of(chosen).folder, session.wallet) as store:
@@ -252,7 +252,7 @@ def relink(
 @reported
 def remove(subject: SubjectArgument, node: options.NodeFolder) -> Answer:
     """Remove a login with its tokens and roles. To block the practitioner everywhere, use `consilium staff suspend`."""
-    from consilium.gateway.smart.store import Store
+    from consilium.gateway.protocols.smart.store import Store
 
     with database_of(node) as database:
         store = Store(database, wall_ms)

@@ -42,10 +42,10 @@ from consilium.config.loader import CONFIG_BYTES_MAX, toml_document
 from consilium.config.sections import SECTIONS
 from consilium.contracts.kernel.settings import Settings as NetworkSettings
 from consilium.formats.decision_support import built_in
-from consilium.gateway.applications.roles import StaffRoles
-from consilium.gateway.applications.settings import SETTINGS_FILE
-from consilium.gateway.smart.client_registry import Clients
-from consilium.gateway.smart.clients import RETRIEVING_ARCHIVE_SCOPE, Client
+from consilium.gateway.protocols.applications.roles import StaffRoles
+from consilium.gateway.protocols.applications.settings import SETTINGS_FILE
+from consilium.gateway.protocols.smart.client_registry import Clients
+from consilium.gateway.protocols.smart.clients import RETRIEVING_ARCHIVE_SCOPE, Client
 from consilium.node.membership.genesis import ceremony
 from consilium.runtime.edited_files import read_toml
 

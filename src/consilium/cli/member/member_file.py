@@ -35,7 +35,7 @@ from consilium.contracts.kernel.key_uses import USES
 from consilium.contracts.network.ballot import OPERATORS_MAX
 from consilium.contracts.network.offline_key import LIFETIME_MS_MAX
 from consilium.contracts.people.online_keys import ONLINE_KEYS_MAX, Uses
-from consilium.gateway.oversight.routes import with_built_in
+from consilium.gateway.workflows.oversight.routes import with_built_in
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
 from consilium.runtime.edited_files import TomlFile, read_toml

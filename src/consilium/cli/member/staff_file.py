@@ -13,8 +13,8 @@ from msgspec import Meta
 from consilium.cli.member.documents import Table
 from consilium.formats import csv_reader
 from consilium.formats.csv_writer import unescape_formula
-from consilium.gateway.smart.staff import NAME_CHARS_MAX, SUBJECT_CHARS_MAX
-from consilium.gateway.smart.store import STAFF_MAX
+from consilium.gateway.protocols.smart.staff import NAME_CHARS_MAX, SUBJECT_CHARS_MAX
+from consilium.gateway.protocols.smart.store import STAFF_MAX
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import read_bounded
 

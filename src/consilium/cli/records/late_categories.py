@@ -24,8 +24,8 @@ async def protect_dependents(
     journal, database = importer.journal, importer.journal.database
     if not (queued_patients := await database.run(dependencies.queued_among, database, patients)):
         return
-    from consilium.gateway.categories.reclassifier import Reclassifier
-    from consilium.gateway.files.wiring import content_store
+    from consilium.gateway.shared.categories.reclassifier import Reclassifier
+    from consilium.gateway.shared.files.wiring import content_store
 
     async with importer.node.connect() as (rpc, genesis):
         session = Session(rpc, genesis, importer.institution)

@@ -20,7 +20,7 @@ from consilium.cli.records.review import By, connect
 
 if TYPE_CHECKING:
     from consilium.database.staff_merges import Merge
-    from consilium.gateway.review.merge_service import MergeService
+    from consilium.gateway.workflows.review.merge_service import MergeService
 
 LISTED_MAX: Final = 200
 
@@ -61,7 +61,7 @@ def list_(
 ) -> Answer:
     """List the newest 200 merges, including the undone ones. The node need not be running."""
     from consilium.database import staff_merges
-    from consilium.gateway.review.merge_service import describe
+    from consilium.gateway.workflows.review.merge_service import describe
 
     with database_of(node) as database:
         database.prepare(staff_merges.SCHEMA)
@@ -97,7 +97,7 @@ def undo(
 
 
 def _decide(node: Path, name: str, decide: Callable[[MergeService], Awaitable[Merge]]) -> dict[str, Any]:
-    from consilium.gateway.review.merge_service import MergeService, describe
+    from consilium.gateway.workflows.review.merge_service import MergeService, describe
     from consilium.ingest.review.store import ReviewQueue
 
     async def run() -> Merge:

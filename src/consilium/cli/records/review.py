@@ -32,7 +32,7 @@ from consilium.runtime.files import SECRET_MODE
 if TYPE_CHECKING:
     from consilium.database import Database
     from consilium.gateway.app.sidecar import SidecarConnections
-    from consilium.gateway.review.service import ReviewService
+    from consilium.gateway.workflows.review.service import ReviewService
     from consilium.ingest.review.items import Item
 
 LISTED_MAX: Final = 200
@@ -80,7 +80,7 @@ def list_(
 
     Items that have one cause share a row. --json lists every item, oldest first, with its `harm` and its `group`.
     """
-    from consilium.gateway.review.views import summary
+    from consilium.gateway.workflows.review.views import summary
     from consilium.ingest.review import ranking
     from consilium.ingest.review.items import State
     from consilium.ingest.review.store import ReviewQueue
@@ -259,7 +259,7 @@ def replay(
 
     Repeating it records nothing twice. Exit status 1 means that an item is still open.
     """
-    from consilium.gateway.review.replay import Replayer
+    from consilium.gateway.workflows.review.replay import Replayer
     from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
     from consilium.ingest.review.store import ReviewQueue
 
@@ -323,7 +323,7 @@ async def _decide_each(
     report: Report, item_numbers: Sequence[int], decide: Callable[[int], Awaitable[Item]]
 ) -> list[dict[str, Any]]:
     """Apply a decision to each item in order. If one fails, the command still reports the items that succeeded."""
-    from consilium.gateway.review.views import summary
+    from consilium.gateway.workflows.review.views import summary
 
     summaries: list[dict[str, Any]] = []
     for item_number in dict.fromkeys(item_numbers):
@@ -336,7 +336,7 @@ async def _decide_each(
 
 
 def _service(database: Database, reviewer_name: str) -> ReviewService:
-    from consilium.gateway.review.service import ReviewService
+    from consilium.gateway.workflows.review.service import ReviewService
     from consilium.ingest.review.store import ReviewQueue
 
     return ReviewService(ReviewQueue(database), reviewer_of(reviewer_name), audit_trail_of(database))

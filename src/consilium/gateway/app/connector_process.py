@@ -19,13 +19,13 @@ from consilium.database import TRANSIENT
 from consilium.database.jobs.status_reports import reporting_job
 from consilium.gateway.app.running_jobs import run_beside, running_jobs
 from consilium.gateway.app.sidecar import SidecarConfig, SidecarConnections, connect_sidecar
-from consilium.gateway.connector.large_files import LargeFiles
-from consilium.gateway.connector.metrics import serving_metrics
-from consilium.gateway.connector.source import Source
-from consilium.gateway.connector.wiring import open_connector
-from consilium.gateway.core.backlog_metrics import BacklogMetrics
-from consilium.gateway.files.wiring import content_store
-from consilium.gateway.smart.urls import is_safe
+from consilium.gateway.protocols.connector.large_files import LargeFiles
+from consilium.gateway.protocols.connector.metrics import serving_metrics
+from consilium.gateway.protocols.connector.source import Source
+from consilium.gateway.protocols.connector.wiring import open_connector
+from consilium.gateway.protocols.smart.urls import is_safe
+from consilium.gateway.shared.core.backlog_metrics import BacklogMetrics
+from consilium.gateway.shared.files.wiring import content_store
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.patient_identifiers import record_number_keys
 from consilium.ledger.crypto import Tag

@@ -15,8 +15,8 @@ from consilium.client.operations.identity import sessions
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.people.sessions import SESSION_MS_MAX
-from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.core.subscribers import Subscriber
+from consilium.gateway.shared.core.requester import FhirRequester
+from consilium.gateway.shared.core.subscribers import Subscriber
 from consilium.ledger.errors import Refused
 
 TOKEN_BYTES: Final = 32

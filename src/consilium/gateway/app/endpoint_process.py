@@ -36,14 +36,14 @@ from consilium.gateway.app.server import HttpListenerPort, InstitutionContext, s
 from consilium.gateway.app.settings_check import validate_gateway_settings, warn_of_plain_http
 from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar
 from consilium.gateway.app.workers.supervisor import run_workers
-from consilium.gateway.applications.roles import StaffRoles
-from consilium.gateway.bulk.match.network_match import ReachableInstitutions
-from consilium.gateway.bulk.wiring import Hospital
-from consilium.gateway.core.requester import FhirRequester
-from consilium.gateway.core.subscribers import Subscribers
-from consilium.gateway.patient_apps.routes import PortalApps, portal_url
-from consilium.gateway.rest.authentication import TokenResolver
-from consilium.gateway.smart.wiring import open_smart_server
+from consilium.gateway.protocols.applications.roles import StaffRoles
+from consilium.gateway.protocols.bulk.match.network_match import ReachableInstitutions
+from consilium.gateway.protocols.bulk.wiring import Hospital
+from consilium.gateway.protocols.patient_apps.routes import PortalApps, portal_url
+from consilium.gateway.protocols.rest.authentication import TokenResolver
+from consilium.gateway.protocols.smart.wiring import open_smart_server
+from consilium.gateway.shared.core.requester import FhirRequester
+from consilium.gateway.shared.core.subscribers import Subscribers
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing

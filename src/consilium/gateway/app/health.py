@@ -15,7 +15,7 @@ from consilium.database.jobs.overview import JobOverview, overview_in
 from consilium.database.schema import IDENTITY
 from consilium.database.write_probe import probe_writes
 from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
-from consilium.gateway.charts.cache import OpenCharts
+from consilium.gateway.shared.charts.cache import OpenCharts
 from consilium.ingest.backlog import backlog_in
 from consilium.ingest.review.items import UNDELIVERED_RESULT
 from consilium.ledger.errors import Refused

@@ -12,12 +12,12 @@ import structlog
 from consilium.client.session import Session
 from consilium.config.loader import Config
 from consilium.database import Database
-from consilium.gateway.audit.trail import AuditTrail
-from consilium.gateway.mllp.handler import MessageHandler
-from consilium.gateway.mllp.listener import Listener
-from consilium.gateway.mllp.message_store import ActiveRecordStore
-from consilium.gateway.mllp.record_ids import RecordIds
-from consilium.gateway.mllp.settings import networks
+from consilium.gateway.protocols.audit.trail import AuditTrail
+from consilium.gateway.protocols.mllp.handler import MessageHandler
+from consilium.gateway.protocols.mllp.listener import Listener
+from consilium.gateway.protocols.mllp.message_store import ActiveRecordStore
+from consilium.gateway.protocols.mllp.record_ids import RecordIds
+from consilium.gateway.protocols.mllp.settings import networks
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.merge_assertions import (
     ASSERTION_DESCRIPTIONS,

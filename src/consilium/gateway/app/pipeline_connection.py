@@ -15,7 +15,7 @@ from consilium.config.loader import Config
 from consilium.config.sections.values import time_zone_of
 from consilium.database import Database, open_database
 from consilium.formats import strict
-from consilium.gateway.smart.session_keys import stored_session
+from consilium.gateway.protocols.smart.session_keys import stored_session
 from consilium.ingest.queue import wiring
 from consilium.ingest.queue.pipeline import IngestionPipeline
 from consilium.ledger.genesis import Genesis

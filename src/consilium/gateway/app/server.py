@@ -30,74 +30,80 @@ from consilium.gateway.app.health import GatewayHealth
 from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
 from consilium.gateway.app.running_jobs import run_beside, running_jobs
 from consilium.gateway.app.stores import EndpointStores
-from consilium.gateway.applications.categories import withheld_categories
-from consilium.gateway.applications.context import ApplicationContext, Services
-from consilium.gateway.applications.roles import StaffRoles
-from consilium.gateway.applications.wiring import ApplicationRoutes
-from consilium.gateway.audit.feed import AuditFeed
-from consilium.gateway.audit.routes import AuditLogRoutes
-from consilium.gateway.bulk import wiring
-from consilium.gateway.bulk.wiring import Hospital
-from consilium.gateway.care_plans import apply_routes
-from consilium.gateway.care_plans.wiring import CarePlans
-from consilium.gateway.categories.jobs import category_jobs
-from consilium.gateway.cds.person_charts import PersonCharts
-from consilium.gateway.cds.routes import DecisionSupport
-from consilium.gateway.charts.cache import OpenCharts
-from consilium.gateway.charts.chart import Charts
-from consilium.gateway.charts.foreign import ForeignCharts
-from consilium.gateway.charts.provenance import NO_INSTITUTIONS, Institutions
-from consilium.gateway.charts.watcher import RevocationWatcher
-from consilium.gateway.consent import routes as deciding
-from consilium.gateway.consent.accounting import AccountingCache
-from consilium.gateway.core.backlog_metrics import BacklogMetrics
-from consilium.gateway.core.capability import DeclaredCapabilities
-from consilium.gateway.core.settings import Settings
-from consilium.gateway.core.subscribers import Subscribers
-from consilium.gateway.dicomweb.routes import DicomWeb
-from consilium.gateway.exchange.emergency_routes import EmergencyRoutes
-from consilium.gateway.exchange.jobs import ExchangeJobs
-from consilium.gateway.exchange.reception_routes import ReceptionRoutes
-from consilium.gateway.exchange.review_routes import MatchRoutes
-from consilium.gateway.exchange.staff_access import StaffAccess
-from consilium.gateway.files.reading import ContentReader
-from consilium.gateway.files.wiring import CONTENT_READER, CONTENT_STORE, content_store
-from consilium.gateway.gate.gate import Gate
-from consilium.gateway.gate.ledger_limits import LedgerLimits
-from consilium.gateway.gate.role_limits import RolePolicy
-from consilium.gateway.gate.served_ids import ServedIds
-from consilium.gateway.ihe import cross_reference
-from consilium.gateway.ihe.backfill import (
+from consilium.gateway.protocols.applications.categories import withheld_categories
+from consilium.gateway.protocols.applications.context import ApplicationContext, Services
+from consilium.gateway.protocols.applications.roles import StaffRoles
+from consilium.gateway.protocols.applications.wiring import ApplicationRoutes
+from consilium.gateway.protocols.audit.feed import AuditFeed
+from consilium.gateway.protocols.audit.routes import AuditLogRoutes
+from consilium.gateway.protocols.bulk import wiring
+from consilium.gateway.protocols.bulk.wiring import Hospital
+from consilium.gateway.protocols.cds.person_charts import PersonCharts
+from consilium.gateway.protocols.cds.routes import DecisionSupport
+from consilium.gateway.protocols.consent import routes as deciding
+from consilium.gateway.protocols.consent.accounting import AccountingCache
+from consilium.gateway.protocols.dicomweb.routes import DicomWeb
+from consilium.gateway.protocols.ihe import cross_reference
+from consilium.gateway.protocols.ihe.backfill import (
     DUPLICATES_INTERVAL_S,
     DUPLICATES_JOB,
     JOB as BACKFILL_JOB,
     IndexBackfill,
 )
-from consilium.gateway.ihe.wiring import ExchangeProfiles
-from consilium.gateway.inbox.wiring import Inbox
-from consilium.gateway.letters.wiring import Letters
-from consilium.gateway.moves.routes import RecordMoves
-from consilium.gateway.oversight.routes import BUILT_IN, with_built_in
-from consilium.gateway.queued.access import QueuedAccess
-from consilium.gateway.queued.notices import QueuedNotices
-from consilium.gateway.queued.previews import Previews
-from consilium.gateway.referrals.routes import SERVED as REFERRALS
-from consilium.gateway.referrals.wiring import Referrals
-from consilium.gateway.rest import metadata, reads
-from consilium.gateway.rest.app import application
-from consilium.gateway.rest.authentication import TokenResolver
-from consilium.gateway.rest.metrics import add_metrics
-from consilium.gateway.rest.responses import SUBSET
-from consilium.gateway.rest.route_options import ROUTE_OPTIONS
-from consilium.gateway.rest.senders import SENDERS
-from consilium.gateway.review.merge_routes import MergeRoutes
-from consilium.gateway.review.routes import ReviewRoutes
-from consilium.gateway.search import routes as searching
-from consilium.gateway.search.projection import subset_for_read
-from consilium.gateway.smart.patients import Patients, PatientSearch
-from consilium.gateway.smart.routes.people import PATIENT_SEARCH
-from consilium.gateway.smart.wiring import Smart
-from consilium.gateway.staff import (
+from consilium.gateway.protocols.ihe.wiring import ExchangeProfiles
+from consilium.gateway.protocols.rest import metadata, reads
+from consilium.gateway.protocols.rest.app import application
+from consilium.gateway.protocols.rest.authentication import TokenResolver
+from consilium.gateway.protocols.rest.metrics import add_metrics
+from consilium.gateway.protocols.rest.responses import SUBSET
+from consilium.gateway.protocols.rest.route_options import ROUTE_OPTIONS
+from consilium.gateway.protocols.rest.senders import SENDERS
+from consilium.gateway.protocols.search import routes as searching
+from consilium.gateway.protocols.search.projection import subset_for_read
+from consilium.gateway.protocols.smart.patients import Patients, PatientSearch
+from consilium.gateway.protocols.smart.routes.people import PATIENT_SEARCH
+from consilium.gateway.protocols.smart.wiring import Smart
+from consilium.gateway.protocols.subscriptions.routes import SERVED as SUBSCRIPTIONS
+from consilium.gateway.protocols.subscriptions.wiring import Subscriptions
+from consilium.gateway.protocols.writes import filed_entries, routes as writing, validate_routes
+from consilium.gateway.protocols.writes.filed_policy import FiledEntryPolicy
+from consilium.gateway.protocols.writes.stored_files import StoredFiles
+from consilium.gateway.protocols.writes.uploads import UPLOADS, Uploads
+from consilium.gateway.shared.categories.jobs import category_jobs
+from consilium.gateway.shared.charts.cache import OpenCharts
+from consilium.gateway.shared.charts.chart import Charts
+from consilium.gateway.shared.charts.foreign import ForeignCharts
+from consilium.gateway.shared.charts.provenance import NO_INSTITUTIONS, Institutions
+from consilium.gateway.shared.charts.watcher import RevocationWatcher
+from consilium.gateway.shared.core.backlog_metrics import BacklogMetrics
+from consilium.gateway.shared.core.capability import DeclaredCapabilities
+from consilium.gateway.shared.core.settings import Settings
+from consilium.gateway.shared.core.subscribers import Subscribers
+from consilium.gateway.shared.files.reading import ContentReader
+from consilium.gateway.shared.files.wiring import CONTENT_READER, CONTENT_STORE, content_store
+from consilium.gateway.shared.gate.gate import Gate
+from consilium.gateway.shared.gate.ledger_limits import LedgerLimits
+from consilium.gateway.shared.gate.role_limits import RolePolicy
+from consilium.gateway.shared.gate.served_ids import ServedIds
+from consilium.gateway.shared.queued.access import QueuedAccess
+from consilium.gateway.shared.queued.notices import QueuedNotices
+from consilium.gateway.shared.queued.previews import Previews
+from consilium.gateway.workflows.care_plans import apply_routes
+from consilium.gateway.workflows.care_plans.wiring import CarePlans
+from consilium.gateway.workflows.exchange.emergency_routes import EmergencyRoutes
+from consilium.gateway.workflows.exchange.jobs import ExchangeJobs
+from consilium.gateway.workflows.exchange.reception_routes import ReceptionRoutes
+from consilium.gateway.workflows.exchange.review_routes import MatchRoutes
+from consilium.gateway.workflows.exchange.staff_access import StaffAccess
+from consilium.gateway.workflows.inbox.wiring import Inbox
+from consilium.gateway.workflows.letters.wiring import Letters
+from consilium.gateway.workflows.moves.routes import RecordMoves
+from consilium.gateway.workflows.oversight.routes import BUILT_IN, with_built_in
+from consilium.gateway.workflows.referrals.routes import SERVED as REFERRALS
+from consilium.gateway.workflows.referrals.wiring import Referrals
+from consilium.gateway.workflows.review.merge_routes import MergeRoutes
+from consilium.gateway.workflows.review.routes import ReviewRoutes
+from consilium.gateway.workflows.staff import (
     actions as desks,
     chart_status,
     codes,
@@ -105,18 +111,12 @@ from consilium.gateway.staff import (
     filing_choices,
     note_categories,
 )
-from consilium.gateway.staff.copy_progress import CopyProgress
-from consilium.gateway.staff.launch_search import search_for_launch
-from consilium.gateway.staff.patient_search import StaffPatientSearch
-from consilium.gateway.staff.reasons import AccessReasons
-from consilium.gateway.staff.routes import StaffWorkspace
-from consilium.gateway.staff.search_status import SearchStatus
-from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
-from consilium.gateway.subscriptions.wiring import Subscriptions
-from consilium.gateway.writes import filed_entries, routes as writing, validate_routes
-from consilium.gateway.writes.filed_policy import FiledEntryPolicy
-from consilium.gateway.writes.stored_files import StoredFiles
-from consilium.gateway.writes.uploads import UPLOADS, Uploads
+from consilium.gateway.workflows.staff.copy_progress import CopyProgress
+from consilium.gateway.workflows.staff.launch_search import search_for_launch
+from consilium.gateway.workflows.staff.patient_search import StaffPatientSearch
+from consilium.gateway.workflows.staff.reasons import AccessReasons
+from consilium.gateway.workflows.staff.routes import StaffWorkspace
+from consilium.gateway.workflows.staff.search_status import SearchStatus
 from consilium.ingest.classification.institution_table import network_table_of, table_of
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.matching.journal import IntakeJournal

@@ -10,7 +10,7 @@ import structlog
 
 from consilium.config.port_owners import describe_port_conflict
 from consilium.config.sections.gateway import GatewaySection
-from consilium.gateway.mllp.settings import networks
+from consilium.gateway.protocols.mllp.settings import networks
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.listener import is_loopback
 from consilium.runtime.net.ports import is_free, is_local_host

@@ -16,9 +16,9 @@ from consilium.config.outbound import outbound_of
 from consilium.database import Database
 from consilium.gateway.app.pipeline_connection import NodeAddress, connect_pipeline
 from consilium.gateway.app.recorder_supervisor import RecorderSetup, RecorderSupervisor
-from consilium.gateway.audit.feed import AuditFeed
-from consilium.gateway.audit.syslog import SyslogServer
-from consilium.gateway.audit.trail import AuditTrail
+from consilium.gateway.protocols.audit.feed import AuditFeed
+from consilium.gateway.protocols.audit.syslog import SyslogServer
+from consilium.gateway.protocols.audit.trail import AuditTrail
 from consilium.ingest.queue.pipeline import IngestionPipeline, background_recording
 from consilium.ledger.genesis import Genesis
 from consilium.runtime.jobs import BackgroundJob, Service

@@ -5,22 +5,22 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from consilium.client.session import Session
-from consilium.gateway.bulk.wiring import BulkOperations, Hospital
-from consilium.gateway.charts.cache import OpenCharts
-from consilium.gateway.charts.chart import Charts
-from consilium.gateway.charts.shared import SharedCharts
-from consilium.gateway.consent.accounting import AccountingCache
-from consilium.gateway.consent.drafts import Drafts
-from consilium.gateway.gate.gate import Gate
-from consilium.gateway.search.cursors import Cursors
-from consilium.gateway.shared import rows
-from consilium.gateway.shared.schema import SCHEMA, SECRETS
-from consilium.gateway.staff.schema import SCHEMA as WORKSPACE
-from consilium.gateway.writes.changes import ResourceWriter
-from consilium.gateway.writes.pending_writes import PendingWrites
-from consilium.gateway.writes.sender_ids import SenderIds
-from consilium.gateway.writes.store import WriteStore
-from consilium.gateway.writes.targets import TargetFinder
+from consilium.gateway.protocols.bulk.wiring import BulkOperations, Hospital
+from consilium.gateway.protocols.consent.accounting import AccountingCache
+from consilium.gateway.protocols.consent.drafts import Drafts
+from consilium.gateway.protocols.search.cursors import Cursors
+from consilium.gateway.protocols.writes.changes import ResourceWriter
+from consilium.gateway.protocols.writes.pending_writes import PendingWrites
+from consilium.gateway.protocols.writes.sender_ids import SenderIds
+from consilium.gateway.protocols.writes.store import WriteStore
+from consilium.gateway.protocols.writes.targets import TargetFinder
+from consilium.gateway.shared.charts.cache import OpenCharts
+from consilium.gateway.shared.charts.chart import Charts
+from consilium.gateway.shared.charts.shared import SharedCharts
+from consilium.gateway.shared.gate.gate import Gate
+from consilium.gateway.shared.state import rows
+from consilium.gateway.shared.state.schema import SCHEMA, SECRETS
+from consilium.gateway.workflows.staff.schema import SCHEMA as WORKSPACE
 from consilium.ingest.queue.api import IngestionQueue
 from consilium.runtime.clock import wall_ms
 

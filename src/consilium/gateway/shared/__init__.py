@@ -1,1 +1,1 @@
-"""Short-lived state that an institution's gateways share through the database, and the upkeep of expiring rows."""
+"""The parts that protocols and workflows share, such as open charts, the gate and stored files."""

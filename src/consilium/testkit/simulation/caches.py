@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 
-from consilium.gateway.charts.cache import OpenCharts
+from consilium.gateway.shared.charts.cache import OpenCharts
 from consilium.runtime.cache import BoundedCache, ExpiringCache
 
 

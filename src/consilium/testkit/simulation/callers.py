@@ -15,7 +15,7 @@ import msgspec
 from authlib.oauth2.rfc7636 import create_s256_code_challenge
 
 from consilium.config.portal_address import addresses
-from consilium.gateway.smart.clients import PORTAL, PORTAL_SCOPE
+from consilium.gateway.protocols.smart.clients import PORTAL, PORTAL_SCOPE
 from consilium.testkit.simulation.declarations import NO_ERRORS, Violation
 from consilium.testkit.simulation.loop import simulated_loop
 from consilium.testkit.simulation.network import Institution

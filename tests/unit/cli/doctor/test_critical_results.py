@@ -7,7 +7,7 @@ from consilium.cli.doctor.examined import ExaminedNode
 from consilium.cli.gateway.database import database_of
 from consilium.config.editor import change_config
 from consilium.config.layout import CONFIG_FILE
-from consilium.gateway.smart.store import Person, Store
+from consilium.gateway.protocols.smart.store import Person, Store
 
 pytestmark = pytest.mark.integration
 

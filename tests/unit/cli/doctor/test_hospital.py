@@ -8,9 +8,9 @@ import pytest
 
 from consilium.config.institution_wallet import open_wallet
 from consilium.database import open_database
-from consilium.gateway.connector.state_store import SyncStateStore
-from consilium.gateway.connector.status import StatusWriter
-from consilium.gateway.connector.submission import SubmissionStats
+from consilium.gateway.protocols.connector.state_store import SyncStateStore
+from consilium.gateway.protocols.connector.status import StatusWriter
+from consilium.gateway.protocols.connector.submission import SubmissionStats
 from consilium.ledger.errors import Refused
 
 pytestmark = pytest.mark.integration

@@ -16,7 +16,7 @@ from consilium.cli.gateway.database import database_of
 from consilium.client import published_documents
 from consilium.database import terminology
 from consilium.formats.terminology.tables import RuleTable
-from consilium.gateway.applications.roles import StaffRoles
+from consilium.gateway.protocols.applications.roles import StaffRoles
 from consilium.testkit.memory.network import network
 from tests.unit.formats.care_plans.examples import definition_of, repeating
 

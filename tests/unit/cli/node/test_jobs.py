@@ -11,7 +11,7 @@ from consilium.database.jobs import failed_items, status_reports
 from consilium.database.jobs.failed_items import JobItem
 from consilium.database.jobs.overview import overview_in
 from consilium.gateway.app.health import GatewayHealth
-from consilium.gateway.charts.cache import OpenCharts
+from consilium.gateway.shared.charts.cache import OpenCharts
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.job_metrics import JobCollector

@@ -15,7 +15,7 @@ from consilium.client.operations.charts.accounting_export import to_csv
 from consilium.client.operations.charts.disclosures import Accounting, Entry
 from consilium.contracts.access import accounting
 from consilium.contracts.access.accounting import Consulted, Line, Opened
-from consilium.gateway.consent.audit_events import to_fhir
+from consilium.gateway.protocols.consent.audit_events import to_fhir
 from consilium.ledger.errors import Refused
 
 HOME, OTHER = bytes([1]) * 16, bytes([2]) * 16

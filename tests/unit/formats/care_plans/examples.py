@@ -4,8 +4,8 @@ from datetime import date
 
 from consilium.formats.care_plans.definitions import Options, apply_definition
 from consilium.formats.care_plans.timing import DAYS_OF_CYCLE
-from consilium.gateway.care_plans.library import require_definition
-from consilium.gateway.rest.responses import decode
+from consilium.gateway.protocols.rest.responses import decode
+from consilium.gateway.workflows.care_plans.library import require_definition
 
 START = date(2027, 1, 31)
 

@@ -5,7 +5,7 @@ import pytest
 from consilium.appkit.fhir_validation import fhir_problems
 from consilium.formats.care_plans.definitions import choices_of
 from consilium.formats.care_plans.progress import schedule_problem
-from consilium.gateway.care_plans.library import EXAMPLES, FOLDER, Library
+from consilium.gateway.workflows.care_plans.library import EXAMPLES, FOLDER, Library
 from consilium.ledger.errors import Refused
 from tests.unit.formats.care_plans.examples import (
     applied,

@@ -12,7 +12,7 @@ from consilium.formats.care_plans.definitions import choices_of
 from consilium.formats.care_plans.progress import schedule_problem
 from consilium.formats.care_plans.timing import DAYS_OF_CYCLE
 from consilium.formats.fhir.definitions import types
-from consilium.gateway.care_plans.library import FOLDER, Library
+from consilium.gateway.workflows.care_plans.library import FOLDER, Library
 from consilium.ledger.errors import Refused
 from tests.unit.formats.care_plans.examples import START, applied, definition_of, schedule_of
 

@@ -8,7 +8,7 @@ import pytest
 from consilium.formats.care_plans.progress import Progress, has_run_out, schedule_problem
 from consilium.formats.decision_support import ChartRecord
 from consilium.formats.terminology import Tables
-from consilium.gateway.care_plans.library import EXAMPLES
+from consilium.gateway.workflows.care_plans.library import EXAMPLES
 from tests.support.suites import PROJECT
 from tests.unit.formats.care_plans.examples import applied, read
 

@@ -18,8 +18,8 @@ import pytest
 
 from consilium.formats.fhir.answers import Answer, outcome_of, status_of, title_of
 from consilium.formats.results.ranking import rank
-from consilium.gateway.charts.chart import Entry
-from consilium.gateway.inbox.notices import notices_of
+from consilium.gateway.shared.charts.chart import Entry
+from consilium.gateway.workflows.inbox.notices import notices_of
 from tests.unit.ingest.readers.hl7v2.converting import Converted
 
 FLAGS = {

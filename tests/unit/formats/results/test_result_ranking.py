@@ -10,7 +10,7 @@ from consilium.config.result_rules import result_rules_of
 from consilium.config.sections.gateway import Hl7Sender
 from consilium.formats.results.flags import NAMES, flag_of
 from consilium.formats.results.ranking import may_need_person, rank, raw_needs_person
-from consilium.gateway.bulk.summary.results import flag_text, ranked_by
+from consilium.gateway.protocols.bulk.summary.results import flag_text, ranked_by
 from consilium.ingest.matching.fingerprints import parse
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ledger.errors import Refused

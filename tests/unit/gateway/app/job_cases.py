@@ -28,17 +28,17 @@ from consilium.database import (
 )
 from consilium.database.exchange import forms, registrations, schema as exchange, work
 from consilium.database.member_notices import Notice
-from consilium.gateway.core.subscribers import Subscriber
-from consilium.gateway.dicomweb.routes import DicomWeb
-from consilium.gateway.ihe.backfill import IndexBackfill
-from consilium.gateway.inbox import receipts
-from consilium.gateway.shared import notice_delivery
-from consilium.gateway.smart.browser_sessions import BrowserSessions
-from consilium.gateway.smart.schema import GRANTS, LOGIN_CHECKS
-from consilium.gateway.subscriptions import schema as subscriptions, topics
-from consilium.gateway.subscriptions.models import ACTIVE, Subscription
-from consilium.gateway.subscriptions.requests import Asked
-from consilium.gateway.subscriptions.store import Store
+from consilium.gateway.protocols.dicomweb.routes import DicomWeb
+from consilium.gateway.protocols.ihe.backfill import IndexBackfill
+from consilium.gateway.protocols.smart.browser_sessions import BrowserSessions
+from consilium.gateway.protocols.smart.schema import GRANTS, LOGIN_CHECKS
+from consilium.gateway.protocols.subscriptions import schema as subscriptions, topics
+from consilium.gateway.protocols.subscriptions.models import ACTIVE, Subscription
+from consilium.gateway.protocols.subscriptions.requests import Asked
+from consilium.gateway.protocols.subscriptions.store import Store
+from consilium.gateway.shared.core.subscribers import Subscriber
+from consilium.gateway.shared.state import notice_delivery
+from consilium.gateway.workflows.inbox import receipts
 from consilium.ingest.matching import dependencies, patient_index, unread_files
 from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
 from consilium.ingest.matching.tables import ACCOUNTS, DETAILS, RECLASSIFICATIONS, UNREAD_FILES

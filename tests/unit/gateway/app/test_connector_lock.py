@@ -7,8 +7,8 @@ import psycopg
 import pytest
 
 from consilium.gateway.app import connector_process
-from consilium.gateway.connector.source import Source
-from consilium.gateway.connector.wiring import open_connector
+from consilium.gateway.protocols.connector.source import Source
+from consilium.gateway.protocols.connector.wiring import open_connector
 from consilium.ledger.errors import Refused
 from tests.support.servers.hospital_server import Hospital, running
 

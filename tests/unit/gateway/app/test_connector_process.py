@@ -18,12 +18,12 @@ from consilium.database.managed_wallets import ManagedWallets
 from consilium.database.registry import built_in_schemas
 from consilium.gateway.app import connector_process as command
 from consilium.gateway.app.connector_process import OptOutCheck
-from consilium.gateway.connector import submission
-from consilium.gateway.connector.source import Source
-from consilium.gateway.connector.status import statuses
-from consilium.gateway.connector.sync_loop import SyncLoop
-from consilium.gateway.connector.tables import RESOURCES
-from consilium.gateway.connector.wiring import open_connector
+from consilium.gateway.protocols.connector import submission
+from consilium.gateway.protocols.connector.source import Source
+from consilium.gateway.protocols.connector.status import statuses
+from consilium.gateway.protocols.connector.sync_loop import SyncLoop
+from consilium.gateway.protocols.connector.tables import RESOURCES
+from consilium.gateway.protocols.connector.wiring import open_connector
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.queue import pipeline, wiring as receiving

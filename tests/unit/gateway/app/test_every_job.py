@@ -17,14 +17,14 @@ from consilium.database import Database
 from consilium.database.jobs import attempts, follower, item_loop, work_queue
 from consilium.gateway.app import server
 from consilium.gateway.app.running_jobs import run_beside, running_jobs
-from consilium.gateway.bulk.wiring import Hospital
-from consilium.gateway.exchange.jobs import AfterVote
-from consilium.gateway.writes import filed_entries
+from consilium.gateway.protocols.bulk.wiring import Hospital
+from consilium.gateway.protocols.writes import filed_entries
+from consilium.gateway.workflows.exchange.jobs import AfterVote
 from consilium.ledger.errors import Refused
 from consilium.runtime.jobs import JobRunner, Periodic, code_of
 from tests.support.jobs import failed_codes
 from tests.unit.gateway.app.job_cases import CASES
-from tests.unit.gateway.smart.directory_fixtures import with_directory
+from tests.unit.gateway.protocols.smart.directory_fixtures import with_directory
 
 pytestmark = pytest.mark.integration
 
@@ -84,7 +84,7 @@ def _no_rendered_tracebacks():
 
 @pytest.fixture
 async def north(database, monkeypatch):
-    monkeypatch.setattr("consilium.gateway.smart.wiring.SWEEP_INTERVAL_S", 3_600)
+    monkeypatch.setattr("consilium.gateway.protocols.smart.wiring.SWEEP_INTERVAL_S", 3_600)
     async with with_directory(database) as north:
         yield north
 

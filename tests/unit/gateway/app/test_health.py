@@ -8,7 +8,7 @@ import pytest
 
 from consilium.cli.doctor import database_checks
 from consilium.gateway.app.health import GatewayHealth
-from consilium.gateway.charts.cache import OpenCharts
+from consilium.gateway.shared.charts.cache import OpenCharts
 from consilium.ingest import backlog
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms

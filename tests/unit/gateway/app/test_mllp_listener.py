@@ -15,7 +15,7 @@ from consilium.client.wallet import Wallet
 from consilium.config.loader import load_config
 from consilium.gateway.app.mllp_listener import running_mllp_listener
 from tests.support.servers.certificates import self_signed
-from tests.unit.gateway.mllp.road import FakeRoad
+from tests.unit.gateway.protocols.mllp.road import FakeRoad
 from tests.unit.ingest.readers.hl7v2.messages import message, result
 
 pytestmark = pytest.mark.integration

@@ -21,8 +21,8 @@ from consilium.gateway.app.workers.listener import PassedConnections, WorkerList
 from consilium.gateway.app.workers.messages import worker_addresses
 from consilium.gateway.app.workers.reports import combined_health, combined_metrics
 from consilium.gateway.app.workers.supervisor import Dispatcher
-from consilium.gateway.rest.app import application
-from consilium.gateway.rest.enforcement import HAS_NO_DATA
+from consilium.gateway.protocols.rest.app import application
+from consilium.gateway.protocols.rest.enforcement import HAS_NO_DATA
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.listener import PortListener
 from consilium.runtime.retry import Retry

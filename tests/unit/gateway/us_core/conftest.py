@@ -5,9 +5,9 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from consilium.gateway.bulk.routes import RouteDependencies, patient_documents
-from consilium.gateway.charts.provenance import Institutions
-from consilium.gateway.smart import scopes
+from consilium.gateway.protocols.bulk.routes import RouteDependencies, patient_documents
+from consilium.gateway.protocols.smart import scopes
+from consilium.gateway.shared.charts.provenance import Institutions
 from tests.unit.gateway.endpoints import (
     CLINIC,
     HOSPITAL,

@@ -3,12 +3,12 @@
 import pytest
 
 from consilium.contracts.records.records import RECORDS
-from consilium.gateway.charts.provenance import RECEIPT
+from consilium.gateway.shared.charts.provenance import RECEIPT
 from consilium.ingest.validation.structure import check_resource
 from consilium.ledger.receipt import verify_receipt
 from tests.unit.gateway.endpoints import CLINIC, HOSPITAL, PATIENT
+from tests.unit.gateway.protocols.writes.desk import open_desk
 from tests.unit.gateway.us_core.requirements import REQUIREMENTS
-from tests.unit.gateway.writes.desk import open_desk
 
 pytestmark = pytest.mark.integration
 

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from consilium.gateway.mllp.record_ids import RecordIds
+from consilium.gateway.protocols.mllp.record_ids import RecordIds
 from consilium.ingest.readers.hl7v2.reader import MEDIA_TYPE
 from consilium.ingest.readers.original import original_document
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened

@@ -8,10 +8,10 @@ from dataclasses import replace
 import pytest
 
 from consilium.database import queued_patients
-from consilium.gateway.mllp.frames import Frame
-from consilium.gateway.mllp.handler import MessageHandler
-from consilium.gateway.mllp.message_store import ActiveRecordStore
-from consilium.gateway.mllp.record_ids import RecordIds
+from consilium.gateway.protocols.mllp.frames import Frame
+from consilium.gateway.protocols.mllp.handler import MessageHandler
+from consilium.gateway.protocols.mllp.message_store import ActiveRecordStore
+from consilium.gateway.protocols.mllp.record_ids import RecordIds
 from consilium.ingest.queue import pipeline
 from consilium.ingest.queue.api import Change
 from consilium.runtime.clock import wall_ms

@@ -16,7 +16,7 @@ from consilium.appkit import plugins
 from consilium.client.operations.charts.erasure import erasures_of
 from consilium.database import Database, patient_secrets
 from consilium.formats.person_matching.traits import SALT_BYTES, read_traits
-from consilium.gateway.mllp import message_store as messages
+from consilium.gateway.protocols.mllp import message_store as messages
 from consilium.ingest.identity_erasure import destroy_mapping
 from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
 from consilium.ingest.queue.api import Change, IngestionBatch, QueuedBatchStatus

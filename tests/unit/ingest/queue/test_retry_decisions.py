@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.gateway.rest.outcomes import kind_of
+from consilium.gateway.protocols.rest.outcomes import kind_of
 from consilium.ingest.queue.api import Change, QueuedBatchStatus
 from consilium.ingest.queue.pipeline import background_recording, must_wait
 from consilium.ingest.review.store import ReviewQueue

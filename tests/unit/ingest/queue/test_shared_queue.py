@@ -11,10 +11,10 @@ from consilium.appkit import plugins
 from consilium.database import leases as database_leases, open_database, suspensions
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.formats.person_matching.traits import read_traits
-from consilium.gateway.mllp.frames import Frame
-from consilium.gateway.mllp.handler import MessageHandler
-from consilium.gateway.mllp.message_store import ActiveRecordStore
-from consilium.gateway.mllp.record_ids import RecordIds
+from consilium.gateway.protocols.mllp.frames import Frame
+from consilium.gateway.protocols.mllp.handler import MessageHandler
+from consilium.gateway.protocols.mllp.message_store import ActiveRecordStore
+from consilium.gateway.protocols.mllp.record_ids import RecordIds
 from consilium.ingest.intake import Intake
 from consilium.ingest.matching import tables
 from consilium.ingest.matching.journal import IntakeJournal

@@ -8,8 +8,8 @@ import pytest
 
 from consilium.formats.fhir.dosage import dosage_text
 from consilium.formats.fhir.partly_converted import unconverted_text, warning_text
-from consilium.gateway.search.projection import subset_of
-from consilium.gateway.search.query import parse
+from consilium.gateway.protocols.search.projection import subset_of
+from consilium.gateway.protocols.search.query import parse
 from consilium.ingest.classification.classifier import classify
 from consilium.ingest.classification.links import SourcedResource
 from consilium.ingest.readers.marking import INCOMPLETE_DOSAGE

@@ -10,7 +10,7 @@ from hypothesis import given, strategies as st
 from consilium.database import inbox
 from consilium.database.inbox import OLD_RESULTS_PER_DAY_MAX
 from consilium.database.registry import built_in_schemas
-from consilium.gateway.inbox.held import ERASED, held_content
+from consilium.gateway.workflows.inbox.held import ERASED, held_content
 from consilium.ingest.review import items, ranking
 from consilium.ingest.review.bundles import encode_changes
 from consilium.ingest.review.held_notices import NO_PATIENT
@@ -18,7 +18,7 @@ from consilium.ingest.review.held_results import held_results
 from consilium.ingest.review.items import Decision, State
 from consilium.ingest.review.store import ReviewQueue
 from consilium.runtime.clock import wall_ms
-from tests.unit.gateway.inbox.fixtures import result
+from tests.unit.gateway.workflows.inbox.fixtures import result
 from tests.unit.ingest.readers.cda.documents import document
 from tests.unit.ingest.review.review_store_fixtures import NORA, enrol, finding, number
 

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from consilium.formats.clinical.decisions import DECISION, REVIEW
-from consilium.gateway.writes.store import application_client
+from consilium.gateway.protocols.writes.store import application_client
 from consilium.ingest.readers.charts import Assembly
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.resource_checks import check

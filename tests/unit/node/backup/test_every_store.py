@@ -16,12 +16,12 @@ from consilium.config.staff_names import StaffNames, note_login
 from consilium.database import filings
 from consilium.database.journal import journaled_tables
 from consilium.database.schema import CORE, PATIENT
-from consilium.gateway.applications.idempotency import IdempotentRequests, Reply
-from consilium.gateway.audit.outbox import AuditOutbox
-from consilium.gateway.oversight.access_tables import SCHEMA as AUDIT_SCHEMA, TOTALS
+from consilium.gateway.protocols.applications.idempotency import IdempotentRequests, Reply
+from consilium.gateway.protocols.audit.outbox import AuditOutbox
+from consilium.gateway.workflows.oversight.access_tables import SCHEMA as AUDIT_SCHEMA, TOTALS
 from consilium.ledger.errors import Refused
 from consilium.node.backup.tables import growing_caches
-from tests.unit.gateway.audit.outbox_fixtures import message_about
+from tests.unit.gateway.protocols.audit.outbox_fixtures import message_about
 
 pytestmark = pytest.mark.integration
 

@@ -3,8 +3,8 @@
 import pytest
 
 from consilium.database.registry import built_in_schemas
-from consilium.gateway.bulk.wards.list_store import PatientListStore
-from consilium.gateway.bulk.wards.schema import LISTS
+from consilium.gateway.protocols.bulk.wards.list_store import PatientListStore
+from consilium.gateway.protocols.bulk.wards.schema import LISTS
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.review.items import Decision, State
 from consilium.ingest.review.store import ReviewQueue

@@ -12,9 +12,9 @@ from consilium.config.backup_status import read_status, update_status
 from consilium.database import StoreSchema
 from consilium.database.schema import STORES
 from consilium.database.versions import upgrade
-from consilium.gateway.applications import schema as routes
-from consilium.gateway.applications.idempotency import IdempotentRequests, Reply
-from consilium.gateway.audit import outbox
+from consilium.gateway.protocols.applications import schema as routes
+from consilium.gateway.protocols.applications.idempotency import IdempotentRequests, Reply
+from consilium.gateway.protocols.audit import outbox
 from consilium.ledger.errors import Refused
 from consilium.node.backup import journal, service
 from consilium.node.backup.repository import open_repository
@@ -22,7 +22,7 @@ from consilium.node.backup.verify import backup_state
 from consilium.runtime.failing_parts import FailingParts
 from consilium.runtime.jobs import JobRunner
 from consilium.runtime.retry import Retry
-from tests.unit.gateway.audit.outbox_fixtures import message_about
+from tests.unit.gateway.protocols.audit.outbox_fixtures import message_about
 
 pytestmark = pytest.mark.integration
 

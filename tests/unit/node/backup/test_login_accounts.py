@@ -4,9 +4,9 @@ import pytest
 
 from consilium.database import versions
 from consilium.database.schema import STORES
-from consilium.gateway.smart import accounts
-from consilium.gateway.smart.schema import ACCOUNTS, LOGIN_CHECKS, SCHEMA
-from consilium.gateway.smart.store import Person, Store
+from consilium.gateway.protocols.smart import accounts
+from consilium.gateway.protocols.smart.schema import ACCOUNTS, LOGIN_CHECKS, SCHEMA
+from consilium.gateway.protocols.smart.store import Person, Store
 from consilium.ledger.errors import Refused
 
 pytestmark = pytest.mark.integration

@@ -13,11 +13,11 @@ from consilium.client.operations.network.history import records_of
 from consilium.client.rpc.durability import ANCHORED, RecordDurability
 from consilium.contracts.records.records import RECORDS
 from consilium.database.registry import built_in_schemas
-from consilium.gateway.charts import records as chart_records
-from consilium.gateway.mllp.frames import Frame
-from consilium.gateway.mllp.handler import MessageHandler
-from consilium.gateway.mllp.message_store import ActiveRecordStore
-from consilium.gateway.mllp.record_ids import RecordIds
+from consilium.gateway.protocols.mllp.frames import Frame
+from consilium.gateway.protocols.mllp.handler import MessageHandler
+from consilium.gateway.protocols.mllp.message_store import ActiveRecordStore
+from consilium.gateway.protocols.mllp.record_ids import RecordIds
+from consilium.gateway.shared.charts import records as chart_records
 from consilium.ingest.matching import lost_records
 from consilium.ingest.queue import pipeline, wiring
 from consilium.ingest.queue.inbox import QueuedPatient
@@ -25,7 +25,7 @@ from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.queue.tables import PARTS, PEOPLE
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import empty_network
-from tests.unit.gateway.writes.desk import FHIR, desk_at, read_as_author
+from tests.unit.gateway.protocols.writes.desk import FHIR, desk_at, read_as_author
 from tests.unit.ingest.readers.hl7v2.messages import admission, result
 
 pytestmark = pytest.mark.integration

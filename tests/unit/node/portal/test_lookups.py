@@ -8,7 +8,7 @@ import pytest
 
 from consilium.client.rpc.disclosure_log import LEDGER_LOOKUP, StaffRead
 from consilium.database import staff_reads
-from consilium.gateway.audit.spool import Spool
+from consilium.gateway.protocols.audit.spool import Spool
 from consilium.ledger.errors import Refused
 from consilium.node.portal.lookups import LookupLog, PatientTables
 

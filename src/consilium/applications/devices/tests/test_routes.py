@@ -15,10 +15,10 @@ from consilium.applications.devices.database.store import DeviceDatabase
 from consilium.cli.gateway.database import database_of
 from consilium.client import new_id
 from consilium.contracts.api import GENERAL, classes
-from consilium.gateway.subscriptions import requests, topics
+from consilium.gateway.protocols.subscriptions import requests, topics
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL, gateway_of
-from tests.unit.gateway.subscriptions.desk import hook
+from tests.unit.gateway.protocols.subscriptions.desk import hook
 
 pytestmark = [
     pytest.mark.cluster,

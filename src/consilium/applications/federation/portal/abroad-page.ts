@@ -10,7 +10,7 @@ import { tidy } from "consilium-web/portal/parts/staff.js";
 
 const DAY_MS = 86_400_000;
 const DAYS = [1, 14, 90];
-/** The digits of the chain id that name the network in a patient's id abroad (gateway/charts/foreign.py). */
+/** The digits of the chain id that name the network in a patient's id abroad (gateway/shared/charts/foreign.py). */
 const NETWORK_DIGITS = 32;
 
 interface Link {

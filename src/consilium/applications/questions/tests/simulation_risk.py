@@ -5,7 +5,7 @@ from decimal import Decimal
 from math import exp
 
 from consilium.applications.questions.tests import risk_fixtures
-from consilium.gateway.applications.settings import SETTINGS_FILE
+from consilium.gateway.protocols.applications.settings import SETTINGS_FILE
 from consilium.testkit.simulation.actions.charts import get_from_chart
 from consilium.testkit.simulation.actions.people import clinicians
 from consilium.testkit.simulation.backups import renew_backups

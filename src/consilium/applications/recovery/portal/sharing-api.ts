@@ -1,4 +1,4 @@
-// The gateway's routes for reception's sharing panel (gateway/exchange/reception_routes.py).
+// The gateway's routes for reception's sharing panel (gateway/workflows/exchange/reception_routes.py).
 
 export type Decision = "agreed" | "refused";
 

@@ -18,7 +18,7 @@ from tests.portal import at_work
 from tests.portal.picker import pick_patient
 from tests.portal.visitor import PASSPHRASE, PHONE, Visitor
 from tests.support.servers.notification_servers import Servers
-from tests.unit.gateway.smart.hospital import Provider
+from tests.unit.gateway.protocols.smart.hospital import Provider
 
 WAIT_MINUTES = 10
 BORN = "1980-05-17"

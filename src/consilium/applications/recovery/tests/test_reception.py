@@ -68,7 +68,7 @@ from tests.portal.conftest import (
 from tests.portal.picker import pick_patient
 from tests.portal.visitor import LAPTOP, PASSPHRASE, Visitor
 from tests.support.servers.notification_servers import notification_servers
-from tests.unit.gateway.smart.hospital import Provider, serving
+from tests.unit.gateway.protocols.smart.hospital import Provider, serving
 
 pytestmark = [
     pytest.mark.cluster,

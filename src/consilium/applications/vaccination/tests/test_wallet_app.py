@@ -20,7 +20,7 @@ from consilium.applications.vaccination.workflows.registry import reference_of
 from consilium.database import Database
 from consilium.gateway.app import server
 from tests.support.databases import database as database, database_url as database_url
-from tests.unit.gateway.patient_apps.gateway import patient_app, running_gateway
+from tests.unit.gateway.protocols.patient_apps.gateway import patient_app, running_gateway
 
 pytestmark = pytest.mark.integration
 

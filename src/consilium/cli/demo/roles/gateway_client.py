@@ -14,8 +14,8 @@ import msgspec
 from authlib.oauth2.rfc7636 import create_s256_code_challenge
 
 from consilium.appkit import errors  # noqa: F401 (declares `demo.failed`)
-from consilium.gateway.core.purpose import REASON_HEADER
-from consilium.gateway.smart.clients import PORTAL, PORTAL_SCOPE
+from consilium.gateway.protocols.smart.clients import PORTAL, PORTAL_SCOPE
+from consilium.gateway.shared.core.purpose import REASON_HEADER
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import stopwatch_s
 from consilium.runtime.retry import Retry

@@ -26,9 +26,9 @@ from consilium.config.staff_names import note_login
 from consilium.contracts.people import identity
 from consilium.database import Database, open_database
 from consilium.database.managed_wallets import ManagedWallets
-from consilium.gateway.applications.roles import StaffRoles
-from consilium.gateway.applications.settings import SETTINGS_FILE
-from consilium.gateway.smart.store import Person, Store
+from consilium.gateway.protocols.applications.roles import StaffRoles
+from consilium.gateway.protocols.applications.settings import SETTINGS_FILE
+from consilium.gateway.protocols.smart.store import Person, Store
 from consilium.ledger.errors import Refused
 from consilium.runtime import files
 from consilium.runtime.clock import wall_ms

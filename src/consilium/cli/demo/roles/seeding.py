@@ -32,7 +32,7 @@ from consilium.cli.demo.roles.state import PEOPLE, DemoState, RoleState, Step
 from consilium.cli.demo.story import WALLET_FILE, patient_of
 from consilium.client import wallet as wallets
 from consilium.client.operations.network import credentials
-from consilium.gateway.bulk.wards.list_store import PatientListStore
+from consilium.gateway.protocols.bulk.wards.list_store import PatientListStore
 
 STEP_TIMEOUT_S: Final = 600.0
 PATIENT_LIST: Final = "ward"

@@ -13,8 +13,8 @@ from consilium.cli.gateway.clients import Registration
 from consilium.cli.member.documents import invalid
 from consilium.cli.member.run import Run
 from consilium.cli.member.steps.staff import stored_people
-from consilium.gateway.smart.client_registry import Clients
-from consilium.gateway.smart.clients import PORTAL, Client, validate_client
+from consilium.gateway.protocols.smart.client_registry import Clients
+from consilium.gateway.protocols.smart.clients import PORTAL, Client, validate_client
 from consilium.ledger.errors import Refused
 
 PLANNED_PRACTITIONER: Final = "00" * 16

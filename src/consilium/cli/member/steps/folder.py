@@ -20,7 +20,7 @@ from consilium.config.layout import CARD_FILE, CONFIG_FILE, PASSPHRASE_FILE, WAL
 from consilium.config.loader import CONFIG_BYTES_MAX, toml_document, toml_of, variable_of
 from consilium.config.sections import SECTIONS
 from consilium.config.sections.values import host_and_port
-from consilium.gateway.applications.settings import SETTINGS_FILE
+from consilium.gateway.protocols.applications.settings import SETTINGS_FILE
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
 from consilium.node.membership.invitations import joining_node

@@ -19,9 +19,9 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.config.staff_names import staff_address_book
 from consilium.contracts.people.identity import IDENTITIES, PRACTITIONER, Identity
-from consilium.gateway.applications.roles import StaffRoles
-from consilium.gateway.smart.staff import Staff
-from consilium.gateway.smart.store import Person, Store, save_person
+from consilium.gateway.protocols.applications.roles import StaffRoles
+from consilium.gateway.protocols.smart.staff import Staff
+from consilium.gateway.protocols.smart.store import Person, Store, save_person
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.display_names import sanitise_name

@@ -1,7 +1,7 @@
 """Export an accounting of disclosures as CSV.
 
 The CSV derives only from the access log entries, so a holder of the proof (`disclosures.Accounting.to_json`) can
-regenerate and compare it. `gateway.consent.audit_events` provides the FHIR export.
+regenerate and compare it. `gateway.protocols.consent.audit_events` provides the FHIR export.
 """
 
 from __future__ import annotations

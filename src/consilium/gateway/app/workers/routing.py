@@ -18,15 +18,15 @@ from yarl import URL
 from consilium.appkit.policy.operations import OperationClass
 from consilium.gateway.app.workers.messages import WorkerAddress
 from consilium.gateway.app.workers.reports import combined_health, combined_metrics
-from consilium.gateway.rest.addresses import is_from_worker, route_of
-from consilium.gateway.rest.authentication import TokenResolver, bearer
-from consilium.gateway.rest.metadata import HEALTH
-from consilium.gateway.rest.outcomes import RETRY_AFTER_S, outcome
-from consilium.gateway.rest.responses import CONTENT_CODINGS, JSON
-from consilium.gateway.rest.route_classes import route_class
-from consilium.gateway.rest.route_options import options_of
-from consilium.gateway.writes.incoming import BODY_BYTES_MAX
-from consilium.gateway.writes.uploads import is_raw_upload
+from consilium.gateway.protocols.rest.addresses import is_from_worker, route_of
+from consilium.gateway.protocols.rest.authentication import TokenResolver, bearer
+from consilium.gateway.protocols.rest.metadata import HEALTH
+from consilium.gateway.protocols.rest.outcomes import RETRY_AFTER_S, outcome
+from consilium.gateway.protocols.rest.responses import CONTENT_CODINGS, JSON
+from consilium.gateway.protocols.rest.route_classes import route_class
+from consilium.gateway.protocols.rest.route_options import options_of
+from consilium.gateway.protocols.writes.incoming import BODY_BYTES_MAX
+from consilium.gateway.protocols.writes.uploads import is_raw_upload
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Final, Self
 
-from consilium.gateway.writes.uploads import INLINE_BYTES_MAX
+from consilium.gateway.protocols.writes.uploads import INLINE_BYTES_MAX
 from consilium.testkit.simulation.actions.people import clinicians
 from consilium.testkit.simulation.declarations import Action, pick
 from consilium.testkit.simulation.markers import new_marker

@@ -6,7 +6,7 @@ import asyncio
 from random import Random
 from typing import Final, Self
 
-from consilium.gateway.gate.ledger_limits import FRESH_MS
+from consilium.gateway.shared.gate.ledger_limits import FRESH_MS
 from consilium.testkit.simulation.actions.charts import get_from_chart
 from consilium.testkit.simulation.actions.inputs import register_number
 from consilium.testkit.simulation.actions.people import chart_readers, hospitals

@@ -11,8 +11,8 @@ from consilium.client.operations.identity.identity import add_key
 from consilium.client.operations.network import credentials
 from consilium.client.operations.records import records
 from consilium.client.wallet import Wallet
-from consilium.gateway.smart import store as smart_store
-from consilium.gateway.smart.staff_keys import permanent_wallets
+from consilium.gateway.protocols.smart import store as smart_store
+from consilium.gateway.protocols.smart.staff_keys import permanent_wallets
 from consilium.ingest.importer import import_bundle
 from consilium.testkit.simulation.declarations import Action, pick, require
 from consilium.testkit.simulation.model import CLAIMED, CLINICIANS, Person

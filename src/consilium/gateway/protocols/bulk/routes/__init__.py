@@ -1,0 +1,3 @@
+"""HTTP routes for the operations on whole charts."""
+
+from consilium.gateway.protocols.bulk.routes.dependencies import RouteDependencies as RouteDependencies

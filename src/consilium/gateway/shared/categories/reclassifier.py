@@ -1,0 +1,55 @@
+"""Classify a chart again as the gateway, with the wallets that the institution manages."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from consilium.client.session import Session
+from consilium.contracts.records.records import PATIENTS
+from consilium.database import wallet_folder
+from consilium.database.managed_wallets import ManagedWallets
+from consilium.gateway.shared.files.earlier_moves import rename_moved_images
+from consilium.gateway.shared.files.storing import ContentStore
+from consilium.ingest.classification.institution_table import table_of
+from consilium.ingest.intake import Intake
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.queue.accounts import Accounts
+from consilium.ingest.queue.import_leases import import_lease
+from consilium.ingest.reclassification.with_journal import reclassify
+
+
+class Reclassifier:
+    """Writes as the institution of `session`. The constructor blocks."""
+
+    def __init__(self, session: Session, journal: IntakeJournal, contents: ContentStore) -> None:
+        database, config = journal.database, journal.database.config
+        self._session = session
+        self._journal = journal
+        self._contents = contents
+        self._table = table_of(config)
+        self._accounts = Accounts(
+            None if config is None else wallet_folder.folder_of(config), ManagedWallets(database), journal
+        )
+
+    async def reclassify(self, patient: bytes) -> None:
+        """Run one pass over a chart. Raises as `with_journal.reclassify`."""
+        session, journal, contents = self._session, self._journal, self._contents
+        if await session.state(PATIENTS, patient) is None:
+            return
+        intake, class_map = await self.intake_for(patient), await contents.class_map_of(patient)
+        store = partial(contents.store, patient)
+        chart, writer = await reclassify(session, journal, intake, self._table, patient, class_map, store)
+        await rename_moved_images(journal, chart, writer)
+
+    async def intake_for(self, patient: bytes) -> Intake:
+        """Return the import with which a job writes to a patient's chart. Raises Refused `database.*`."""
+        session, database = self._session, self._journal.database
+        return Intake(
+            session.rpc,
+            session.genesis,
+            session.wallet,
+            await database.query(self._accounts.wallet_source, patient),
+            self._journal,
+            table=self._table,
+            lease=partial(import_lease, database),
+        )
