@@ -55,6 +55,7 @@ nav:
       - Users: guides/users/
       - Operators:
           - guides/operators/install.md
+          - guides/operators/sharing.md
           - guides/operators/remote-member.md
           - guides/operators/running.md
           - guides/operators/backup.md
@@ -68,6 +69,7 @@ nav:
           - guides/integrators/
   - Applications: applications/
   - Concepts:
+      - concepts/exchange.md
       - concepts/
       - SECURITY.md
   - Reference:
