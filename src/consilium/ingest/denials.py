@@ -38,6 +38,7 @@ from consilium.runtime.clock import wall_ms
 from consilium.runtime.transient_errors import is_node_error, is_transient_error
 
 NOT_APPLIED: Final = "consent.not_applied"
+SOURCE: Final = "FHIR Consent"
 NOT_MANAGED: Final = "this institution cannot sign for one of the patient's accounts"
 RENEWALS_MAX: Final = 256
 """How often one denial can be applied again after it was revoked."""
@@ -75,8 +76,11 @@ class Denials:
             if await session.state(IDENTITIES, actor) is None and await session.state(TEAMS, actor) is None:
                 raise Refused(NOT_APPLIED, f"the recipient {actor.hex()} is not on the ledger")
 
-    async def apply(self, patient: bytes, resource: Mapping[str, Any], source: str = "FHIR Consent") -> None:
+    async def apply(self, patient: bytes, resource: Mapping[str, Any], source: str = SOURCE) -> bool:
         """Apply a denial to an account, its merged accounts and the linked ones managed here. This is idempotent.
+
+        Returns:
+            False if a review item now asks staff about a linked account that lacks the denial.
 
         Raises:
             Refused: The first account's error, after the other accounts have been tried.
@@ -84,9 +88,9 @@ class Denials:
         if (choice := await self._choice_in(resource)) is not None:
             if reason := await self._record_choice(patient, choice, source):
                 raise Refused(NOT_APPLIED, reason)
-            return
+            return True
         merged_accounts = await asyncio.to_thread(self._merged_accounts, patient)
-        accounts, refusals = list(merged_accounts), []
+        accounts, refusals, unmanaged_accounts = list(merged_accounts), [], []
         for account in accounts:
             try:
                 if (wallet := await self._wallet(account)) is not None:
@@ -96,6 +100,8 @@ class Denials:
                     )
                 elif account in merged_accounts:
                     refusals.append(Refused(NOT_APPLIED, NOT_MANAGED))
+                else:
+                    unmanaged_accounts.append(account)
             except Refused as refusal:
                 if is_transient_error(refusal):
                     raise
@@ -105,6 +111,21 @@ class Denials:
             accounts.extend({*merged_accounts} - {*accounts})
         if refusals:
             raise refusals[0]
+        return all([await self._check_linked(patient, account, source) for account in unmanaged_accounts])
+
+    async def _check_linked(self, patient: bytes, linked_account: bytes, source: str) -> bool:
+        """Return whether a linked account has all of a patient's denials, and open a review item if it does not."""
+        denials = await self._denial_summaries(patient)
+        if denials <= await self._denial_summaries(linked_account):
+            return True
+        message = (
+            f"The patient's denial does not cover her linked account {linked_account.hex()}, for which this "
+            "institution cannot sign. Ask her, or the institution that manages that account, to record it there too."
+        )
+        # Every route to the same denials gives the same item.
+        finding = not_applied(patient, {"id": linked_account.hex(), "status": len(denials)}, source, "")
+        await self.hold(replace(finding, label="Denial for a linked account", message=message))
+        return False
 
     async def apply_or_hold(self, patient: bytes, resource: Mapping[str, Any], source: str) -> list[str]:
         """Apply an imported Consent's choice, or open a review item and return its message. An outage is raised."""
@@ -114,7 +135,7 @@ class Denials:
                 reason = await self._record_choice(patient, choice, source)
                 return [f"The patient's choice about sharing was not applied: {reason}."] if reason else []
             if is_denial(resource):
-                await self.apply(patient, resource)
+                await self.apply(patient, resource, source)
         except Refused as refusal:
             if is_transient_error(refusal):
                 raise

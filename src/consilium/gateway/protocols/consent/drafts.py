@@ -27,6 +27,7 @@ from consilium.gateway.protocols.consent.description import sentences
 from consilium.gateway.protocols.consent.intake import CONSENT_BYTES_MAX
 from consilium.gateway.protocols.consent.schema import LIFETIME_MS, PROPOSALS, SCHEMA, save_proposal
 from consilium.gateway.shared.state import rows
+from consilium.ingest import denials
 from consilium.ingest.consent.actors import identities_in, references_in
 from consilium.ingest.consent.fhir_import import DEFAULT_PURPOSES, Known, placeholder_class_map, read_consent
 from consilium.ingest.consent.normalisation import consent_from_json
@@ -85,6 +86,11 @@ class Drafts:
         proposal_id = new_id()
         await self._database.run(self._store, patient, proposal_id, file)
         return ProposedConsent(PREFIX + proposal_id.hex(), patient, file, description, self._clock_s())
+
+    async def request_review(self, session: Session, proposal: ProposedConsent, reason: str) -> None:
+        """Open a review item for a proposal whose sender believes that its restriction is in force."""
+        finding = denials.not_applied(proposal.patient, {"id": proposal.id}, denials.SOURCE, reason)
+        await denials.Denials(session, self._database).hold(finding)
 
     async def find(self, session: Session, consent_id: str) -> ProposedConsent | None:
         """Return a proposal by its Consent id, or None if it is unknown or has expired."""

@@ -1,4 +1,4 @@
-"""Make the answer to a written denial true: it is in force (201), it is queued (202), or it is refused (422)."""
+"""Make the answer to a written denial true: it is in force (201), it waits (202), or it is refused (422)."""
 
 from __future__ import annotations
 
@@ -66,14 +66,17 @@ async def confirmed(
     patient, record = result.entry.patient, await queue.find(result.entry.record)
     is_queued = record is not None and record.batch.status is QueuedBatchStatus.PENDING
 
+    is_complete = False
+
     async def apply() -> None:
+        nonlocal is_complete
         if record is not None and await requester.session.state(PATIENTS, patient) is None:
             require_quorum()
             await queue.settled(record.batch.key)
-        await Denials(requester.session, database).apply(patient, resource)
+        is_complete = await Denials(requester.session, database).apply(patient, resource)
 
     if await _completes(apply()):
-        return result
+        return result if is_complete else replace(result, status=202)
     if not is_queued:
         raise HttpError(
             NOT_APPLIED, "the ledger is unavailable", ErrorStatus(503, "transient"), remedy="Send it again."

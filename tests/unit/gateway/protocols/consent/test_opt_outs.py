@@ -19,7 +19,7 @@ from consilium.gateway.protocols.mllp.message_store import ActiveRecordStore
 from consilium.gateway.protocols.mllp.record_ids import RecordIds
 from consilium.gateway.workflows.review.actions import Reviewer
 from consilium.gateway.workflows.review.merge_service import MergeService
-from consilium.ingest.denials import managed_wallet
+from consilium.ingest.denials import Denials, managed_wallet
 from consilium.ingest.intake import ExternalAccount, Intake
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.review.store import ReviewQueue
@@ -316,6 +316,58 @@ async def test_an_opt_out_covers_a_linked_account(ward):
     await linking.link(ward.session, ward.signer().wallet, ward.signer(DUPLICATE).wallet)
     await ward.post(201)
     assert not await ward.is_shared(DUPLICATE)
+
+
+async def link_own_account(ward):
+    """Link Nora's account to one whose keys North does not have."""
+    await linking.link(ward.session, ward.signer().wallet, ward.care.petra)
+    return ward.care.petra
+
+
+@pytest.mark.parametrize("route", ["post", "transaction", "connector", "hl7"])
+async def test_a_linked_account_that_an_opt_out_cannot_reach_needs_review(ward, route):
+    other_account = await link_own_account(ward)
+    if route == "post":
+        await ward.post(202)
+    elif route == "transaction":
+        await ward.desk.bundle("transaction", entry("POST", "Consent", opt_out(ward.desk.who)))
+    elif route == "connector":
+        await ward.connector(opt_out("p100"))
+    else:
+        await ward.send(RESCINDED, opt_out_when=["CON-11=X"])
+    await ward.drain()
+    assert not await ward.is_shared()
+    (item,) = ward.review_items()
+    assert (item.description.code, item.description.accounts) == ("consent.not_applied", (ward.account(),))
+    assert other_account.identity.hex() in item.description.message
+
+
+async def test_a_linked_account_that_has_the_same_denial_needs_no_review(ward):
+    other_account = await link_own_account(ward)
+    await Denials(ward.session, ward.database, other_account).apply(
+        other_account.identity, opt_out(other_account.identity.hex())
+    )
+    await ward.post(201)
+    await ward.drain()
+    assert not ward.review_items()
+
+
+@pytest.mark.parametrize("route", ["post", "transaction"])
+@pytest.mark.parametrize("rule", ["OPTIN", "OPTOUT"])
+async def test_a_posted_permit_that_also_restricts_sharing_needs_review(ward, route, rule):
+    south = recipient(ward.care.south.identity)
+    provision = {"type": "permit", "period": {"end": "2099-12-31"}}
+    provision |= {"actor": south} if rule == "OPTOUT" else {"provision": [{"type": "deny", "actor": south}]}
+    changes = {"provision": provision, "policyRule": coded("v3-ActCode", rule)}
+    await ward.post(201, status="proposed", **changes)
+    assert not ward.review_items()
+    if route == "post":
+        assert (await ward.post(201, **changes))[1]["status"] == "proposed"
+    else:
+        await ward.desk.bundle("transaction", entry("POST", "Consent", opt_out(ward.desk.who, **changes)))
+    await ward.drain()
+    (item,) = ward.review_items()
+    assert "both permits and denies" in item.description.message
 
 
 @pytest.mark.parametrize("case", ["outage", "research", "named"])
