@@ -207,6 +207,17 @@ async def a_stop_is_confirmed_only_by_the_issuer(world):
     assert await bea.refusal(filed) == "prescription.on_hold"
 
 
+async def a_pharmacy_that_cannot_read_the_chart_is_warned(world):
+    for name, readers, is_warned in (("Wilma", ("North", "South"), False), ("Xenia", ("North",), True)):
+        patient = await Patient.enrol(world, name, readers)
+        token, _ = await patient.prescribe(patient.order("Ramipril 5 mg"), chart=False)
+        reply = await world.http(PHARMACIST).post("/staff/desk/prescription/look", {"slip": token})
+        assert reply.accepted().json["is_stop_unchecked"] == is_warned, name
+        for operation in ("Task/$fetch", "MedicationDispense/$dispense"):
+            reply = (await patient.present(token, operation)).accepted()
+            assert reply.text.count("Ask the patient whether a doctor has stopped") == is_warned, name
+
+
 async def ending_an_order_ends_its_prescription(world):
     cai = await Patient.enrol(world, "Cai")
     for medicine, method, status, refusal in (
@@ -494,6 +505,7 @@ async def decision_support_checks_what_the_ehr_sends(world):
 CHECKS = (
     every_answer_marks_an_overruled_order,
     a_stop_is_confirmed_only_by_the_issuer,
+    a_pharmacy_that_cannot_read_the_chart_is_warned,
     orders_that_ended_before_the_first_run_end_their_prescriptions,
     ending_an_order_ends_its_prescription,
     an_order_that_is_active_again_releases_its_prescription,

@@ -31,6 +31,7 @@ from consilium.applications.prescription.cli import patient_commands, printout
 from consilium.applications.prescription.formats import display, fhir, orders, typed_orders
 from consilium.applications.prescription.formats.slip_files import FOLDER
 from consilium.applications.prescription.model import permits
+from consilium.applications.prescription.model.delivery import STOP_UNCHECKED
 from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.permits import PERMIT_BYTES_MAX, Permit
 from consilium.applications.prescription.model.slip import require_whole
@@ -430,6 +431,7 @@ async def fill(
         dispensing_point_for(session, chosen, report, slips, files_in_chart=file_in_chart),
         given._replace(tables=await terminology_of(chosen, session)),
     )
+    report.note(STOP_UNCHECKED)
     if packs:
         return await dispensing_point.dispense(
             slip, lambda status, keep: given.from_packs(dispensing_point, chosen, packs, status, keep)

@@ -64,6 +64,12 @@ class SharedChart(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     is_incomplete: bool = False
 
 
+STOP_UNCHECKED: Final = (
+    "The whole chart was not read, so it was not checked for a prescriber's stop. "
+    "Ask the patient whether a doctor has stopped or changed this medicine."
+)
+
+
 class SharedStop(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A prescriber's stop, pause or change of the ordered medicine, as the patient's chart showed it."""
 

@@ -20,12 +20,13 @@ function sharedLists({ allergies, chart, ordered_ms: orderedMs }: Shown): Templa
 }
 
 /** Renders a prescriber's stop and the alerts, which belong directly under the medicine's name. */
-export function pharmacyAlerts({ stop, alerts, seen }: Shown): unknown {
+export function pharmacyAlerts({ stop, alerts, seen, is_stop_unchecked: isStopUnchecked }: Shown): unknown {
   const isBlocked = ["on_hold", "cancelled", "replaced"].includes(seen.state);
   const warning = stop ? t(`fill.stop.${stop.status}`, { day: recordedDay(stop.day) }) : isBlocked && t("fill.blocked");
-  if (!warning && !alerts.length) return nothing;
+  if (!warning && !isStopUnchecked && !alerts.length) return nothing;
   return html`<section class="cds-cards" aria-label=${t("cds.title")}><h3 class="hidden">${t("cds.title")}</h3>
     ${warning ? html`<p class="cds-card tone-bad" role="alert"><b>${warning}</b></p>` : nothing}
+    ${isStopUnchecked && !warning ? html`<p class="cds-card tone-warning">${t("fill.stop.unchecked")}</p>` : nothing}
     ${cardsView(alerts)}</section>`;
 }
 

@@ -204,7 +204,7 @@ async def _respond(
     status = await dispensing_point.with_text(status)
     # Saving a dispensed prescription deletes its order, so the order is read first.
     own_order = await PharmacyOrders.at(context.session, context.database).own_order(status)
-    if stop := await stop_checks.stop_of(context.desk, status) or (own_order and own_order.stop):
+    if stop := (await stop_checks.check(context.desk, status)).stop or (own_order and own_order.stop):
         strict.note(stop.warning)
     if known_account is None and status.text is not None and not account_of(status.text.prescription.patient):
         known_account = await _patient_account(context, status.text)

@@ -117,8 +117,8 @@ class Shown(msgspec.Struct, frozen=True):
     `is_held` means that this pharmacy holds it, `is_last` that it made the last dispensing and can reverse it, and
     `is_whole` that the code can sign. `how` is the dosage as text, and `dosage` has its FHIR elements.
     The patient sent `allergies`, `chart` and `stop` with an order at `ordered_ms`, and each is None if she did not.
-    A `stop` can also come from the chart, if the pharmacy's institution may read it.
-    `alerts` are the CDS Hooks cards that result from them.
+    A `stop` can also come from the chart, if the pharmacy's institution may read it, and `is_stop_unchecked` is set
+    if it could not. `alerts` are the CDS Hooks cards that result from them.
     """
 
     slip: str
@@ -137,6 +137,7 @@ class Shown(msgspec.Struct, frozen=True):
     is_death_reported: bool
     chart: SharedChart | None
     stop: SharedStop | None
+    is_stop_unchecked: bool
     alerts: list[dict[str, Any]]
 
 
@@ -373,6 +374,7 @@ async def _portal_view(desk: Desk, dispensing_point: DispensingPoint, slip: View
     own_order = await _orders(desk).own_order(status)
     allergies, chart = (own_order.allergies, own_order.chart) if own_order else (None, None)
     pharmacy_id, last_dispensing = dispensing_point.session.identity, status.state.last
+    stop_check = await stop_checks.check(desk, status)
     return Shown(
         slip=slip.code,
         number=status.number,
@@ -388,7 +390,8 @@ async def _portal_view(desk: Desk, dispensing_point: DispensingPoint, slip: View
         ordered_ms=own_order.sent_ms if own_order and (allergies, chart) != (None, None) else None,
         allergies=allergies,
         chart=chart,
-        stop=await stop_checks.stop_of(desk, status) or (own_order.stop if own_order else None),
+        stop=stop_check.stop or (own_order.stop if own_order else None),
+        is_stop_unchecked=stop_check.is_incomplete,
         alerts=await _alerts(desk, status, own_order),
         is_death_reported=account is not None
         and bool(await deaths.stages(desk.session, desk.database, [account])),

@@ -2,18 +2,19 @@
 
 For example, a hospital's doctor stops another hospital's ramipril while that issuer is offline. Her own pharmacy finds
 her decision in the chart. The pharmacy's institution reads only what it may read anyway, and the pharmacist learns
-only the state and its date. If the chart does not open, the prescription is dispensed as the ledger allows.
+only the state and its date. If the chart does not open in full, the pharmacist is warned, and may still dispense.
 """
 
 from __future__ import annotations
 
 import asyncio
-from typing import Final
+from contextlib import suppress
+from typing import Final, NamedTuple
 
 from consilium.appkit import Desk, PersonChart
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.errors import STOPPED
-from consilium.applications.prescription.model.delivery import SharedStop
+from consilium.applications.prescription.model.delivery import STOP_UNCHECKED, SharedStop
 from consilium.applications.prescription.model.document import Text, account_of
 from consilium.applications.prescription.routes.decision_lines import CHART_TYPES
 from consilium.applications.prescription.workflows import chart_entries
@@ -21,29 +22,35 @@ from consilium.formats import day_of, decision_records, decision_support, strict
 from consilium.ledger.api import Refused
 
 CHART_TIMEOUT_S: Final = 5.0
-_UNCHECKED: Final = "The chart did not open, so it was not checked for a prescriber's stop of this medicine."
 
 
-async def stop_of(context: Desk, status: SlipStatus) -> SharedStop | None:
-    """Return the stop, pause or change that applies to a prescription which the ledger has not blocked."""
-    is_valid = status.state.state in ("issued", "claimed") and not status.state.stopped
-    if not is_valid or status.text is None or context.institution_chart is None:
-        return None
-    if (account := account_of(status.text.prescription.patient)) is None:
-        return None
-    try:
-        async with asyncio.timeout(CHART_TIMEOUT_S):
-            person = await context.institution_chart(account, CHART_TYPES)
-    except (Refused, TimeoutError) as error:
-        if not isinstance(error, Refused) or error.code != "gateway.denied":
-            strict.note(_UNCHECKED)
-        return None
-    return await asyncio.to_thread(_stop_in, person, status, status.text, account, context.session.clock_ms)
+class StopCheck(NamedTuple):
+    """A stop that the chart shows. `is_incomplete` says that none was found, but the chart was not read in full."""
+
+    stop: SharedStop | None = None
+    is_incomplete: bool = False
+
+
+async def check(context: Desk, status: SlipStatus) -> StopCheck:
+    """Find the stop, pause or change that applies to a prescription which the ledger has not blocked."""
+    if status.state.state not in ("issued", "claimed") or status.state.stopped:
+        return StopCheck()
+    account = None if status.text is None else account_of(status.text.prescription.patient)
+    if status.text is not None and account is not None and context.institution_chart is not None:
+        with suppress(Refused, TimeoutError):
+            async with asyncio.timeout(CHART_TIMEOUT_S):
+                person = await context.institution_chart(account, CHART_TYPES)
+            now_ms = context.session.clock_ms
+            stop = await asyncio.to_thread(_stop_in, person, status, status.text, account, now_ms)
+            if stop or not person.gaps:
+                return StopCheck(stop)
+    strict.note(STOP_UNCHECKED)
+    return StopCheck(is_incomplete=True)
 
 
 async def require_not_stopped(context: Desk, status: SlipStatus) -> None:
     """Raise Refused `prescription.stopped` if the chart has overruled a prescription."""
-    if stop := await stop_of(context, status):
+    if stop := (await check(context, status)).stop:
         raise STOPPED(f"a prescriber {stop.status} this medicine on {stop.day}")
 
 

@@ -106,6 +106,7 @@ export default {
   "fill.stop.stopped": "Dieses Medikament wurde am {day} ärztlich abgesetzt. Fragen Sie vor der Abgabe in der Praxis nach.",
   "fill.stop.changed": "Dieses Medikament wurde am {day}, also nach diesem Rezept, ärztlich geändert. Fragen Sie vor der Abgabe in der Praxis nach.",
   "fill.stop.paused": "Dieses Medikament wurde am {day} ärztlich pausiert. Fragen Sie vor der Abgabe in der Praxis nach.",
+  "fill.stop.unchecked": "Die Akte konnte nicht vollständig geprüft werden. Fragen Sie die Person, ob dieses Medikament ärztlich abgesetzt oder geändert wurde.",
   "fill.allergies": "Allergien",
   "fill.allergies.unavailable": "Mit diesem Rezept wurde nichts geteilt. Allergien und Wechselwirkungen wurden daher nicht geprüft. Fragen Sie die Person.",
   "fill.allergies.none": "Die geteilten Einträge nennen keine Allergien.",

@@ -106,6 +106,7 @@ export default {
   "fill.stop.stopped": "A prescriber stopped this medicine on {day}. Ask the prescriber before you dispense.",
   "fill.stop.changed": "A prescriber changed this medicine on {day}, after this prescription. Ask the prescriber before you dispense.",
   "fill.stop.paused": "A prescriber paused this medicine on {day}. Ask the prescriber before you dispense.",
+  "fill.stop.unchecked": "The whole chart could not be checked for a stop. Ask the patient whether a doctor has stopped or changed this medicine.",
   "fill.allergies": "Allergies",
   "fill.allergies.unavailable": "Nothing was shared with this prescription, so allergies and interactions were not checked. Ask the patient.",
   "fill.allergies.none": "The shared records list no allergies.",
