@@ -17,11 +17,15 @@ from consilium.ledger.validators import ValidatorSet
 
 @dataclass(frozen=True, slots=True)
 class RivalBlock:
-    """A block of another chain, with the voting generation and the signers of its verified certificate."""
+    """A block of another chain, with the voting generation and the signers of its verified certificate.
+
+    `is_continued` says that the block has handed its chain to other validators, who are still adding blocks to it.
+    """
 
     header: Header
     generation: int
     signers: Collection[bytes]
+    is_continued: bool = False
 
 
 def must_stop(
@@ -30,9 +34,9 @@ def must_stop(
     """Return whether a node with this generation and these upcoming validator sets must stop.
 
     The operators have already chosen this node's chain if the rival is older than a quorum recovery, or than the time
-    `settled_ms` at which they last settled a fork.
+    `settled_ms` at which they last settled a fork. That choice has failed if the rival's chain is still running.
     """
-    return (
+    return rival.is_continued or (
         rival.generation >= generation
         and rival.header.time_ms > settled_ms
         and all(

@@ -20,9 +20,10 @@ from consilium.consensus.forks import RivalBlock, must_stop
 from consilium.consensus.generations import certified_in
 from consilium.consensus.replica import Replica
 from consilium.ledger import codec
-from consilium.ledger.block import CommitCertificate, Header, check_certified
+from consilium.ledger.block import HEARTBEAT_MS, CommitCertificate, Header, check_certified
 from consilium.ledger.errors import Contradicted, InvariantBroken, PeerFault, Refused
 from consilium.ledger.merkle import leaf_hash, verify_inclusion
+from consilium.node.consensus import succession
 from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.membership import KEY_PREFIX_CHARS
 from consilium.node.consensus.ports import MeshSender
@@ -40,6 +41,8 @@ RECOVERY_DELAY_S: Final = 10.0
 """The same delay for a rival of a later generation, so that the certificate of the missed recovery can arrive."""
 CLOCK_MARGIN_MS: Final = 60_000
 """A node has caught up once its tip is this much newer than the arrival of a proof. This allows for clock skew."""
+RUNNING_MS: Final = 4 * HEARTBEAT_MS
+"""Another chain counts as running if its tip is at most this much older than this node's."""
 HANDOVER_ALARM_S: Final = 300.0
 """How long the alarm for a discarded or superseded handover lasts after its last delivery."""
 
@@ -247,6 +250,37 @@ class ForkWatch:
             )
             if not self.problem:
                 self._raise_handover_alarm(header.height)
+
+    async def check_succession(self, body: bytes) -> None:
+        """Stop a validator if an anonymous sender proves that a chain which it has left is still running.
+
+        Raises PeerFault or Refused if the message is invalid.
+        """
+        context = self._executor.context
+        if self.problem or not self._replica.can_vote or context.parent.height == 0:
+            return
+        # The other chain must have a recent block, which follows the last recovery and the last choice of a chain.
+        since_ms = max(self._settled_ms, context.generation * 1000, context.parent.time_ms - RUNNING_MS)
+        rival = await asyncio.to_thread(
+            succession.running_rival,
+            body,
+            self._executor.store,
+            context.parent,
+            since_ms,
+            self._replica.votes_with,
+        )
+        if rival is None:
+            return
+        is_own_block = len(rival.signers) == 1 and self._replica.votes_with(*rival.signers)
+        if (
+            is_own_block
+            or sum(key in context.validators for key in rival.signers) >= context.validators.quorum
+        ):
+            self._stop_if_required(
+                rival,
+                f"this node is on a fork: its validators handed the chain to others in block {rival.header.height}, "
+                'which it lacks, and those still run that chain; see "Mistaken recovery" in the runbook',
+            )
 
     def _raise_handover_alarm(self, height: int) -> None:
         alarm = (

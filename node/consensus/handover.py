@@ -3,6 +3,7 @@
 Such a node knows no members, so it refuses their keys. A member therefore connects with the *courier key*, which it
 derives from the chain id, and delivers the *handover*: the last block that the node certified alone. The courier key
 proves nothing. Only the node's own signature on the handover counts, and the node's response is empty.
+Members deliver their `succession` in the same way, which also reaches validators that have recovered.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from consilium.contracts.network.ballot import newest_key
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey, Tag
 from consilium.ledger.errors import PeerFault, Refused
+from consilium.node.consensus import succession
 from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.forks import ForkWatch
 from consilium.node.peers.messages import HeaderMessage
@@ -33,7 +35,7 @@ _COURIER_TAG: Final = Tag("consilium/courier-key/1")
 
 
 class HandoverCourier:
-    """Delivers handovers to refusing or rival peers, and receives them if this node has validated alone."""
+    """Delivers handovers to refusing or rival peers, and receives them after signing alone or recovering."""
 
     def __init__(self, executor: Executor, mesh: Mesh, forks: ForkWatch) -> None:
         self._executor = executor
@@ -54,7 +56,7 @@ class HandoverCourier:
         await asyncio.to_thread(self._find_handovers)
         # An old copy may have added validators of its own before a member reaches it.
         is_recipient = self._mesh.key in context.validators and (
-            context.validators.n == 1 or self._mesh.key in self._handovers
+            context.validators.n == 1 or self._mesh.key in self._handovers or context.generation > 0
         )
         self._mesh.couriers.expect([self._courier_key.public] if is_recipient else [], self.receive)
         # A connected rival needs the handover too, because pruning may have deleted every other proof.
@@ -63,16 +65,24 @@ class HandoverCourier:
             for peer in self._mesh.peers()
             if peer.connected and peer.address is not None and self._forks.is_rival(peer.key)
         }
-        for peer, address in (self._mesh.refusing_peers() | rival_addresses).items():
-            for signer, handover in await asyncio.to_thread(self._handovers_for, peer):
+        suspects = self._mesh.refusing_peers() | rival_addresses
+        own_succession = (
+            await asyncio.to_thread(succession.encode, self._executor.store) if suspects else None
+        )
+        for peer, address in suspects.items():
+            deliveries = await asyncio.to_thread(self._handovers_for, peer)
+            if own_succession is not None:
+                deliveries += [(key, own_succession) for key in dict.fromkeys([peer, *dict(deliveries)])]
+            for host_key, body in deliveries:
                 with contextlib.suppress(InviteeRequestFailed):  # The mesh already logs the peer's absence.
-                    await visit(self._courier_key, context.chain_id, signer, address, handover)
+                    await visit(self._courier_key, context.chain_id, host_key, address, body)
 
     async def receive(self, _courier_key: bytes, body: bytes) -> bytes:
         """Check a delivered handover. Raises PeerFault or Refused if it is invalid or exceeds the rate limit."""
         if self._limiter.take():
             raise PeerFault("too many handovers have arrived")
-        await self._forks.check_handover(body)
+        is_succession = body.startswith(succession.PREFIX)
+        await (self._forks.check_succession if is_succession else self._forks.check_handover)(body)
         return b""
 
     def _handovers_for(self, peer: bytes) -> list[tuple[bytes, bytes]]:

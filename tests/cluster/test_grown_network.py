@@ -177,6 +177,50 @@ async def test_members_stop_a_founder_that_runs_from_an_old_image(network, tmp_p
 
 
 @pytest.mark.extended
+async def test_members_stop_a_founder_that_has_recovered_alone_by_mistake(network, tmp_path, reserved_port):
+    founder = network.folders["alder"]
+    repository = ("--recovery-key", tmp_path / "recovery.key")
+    await command("backup", "init", founder, "--to", tmp_path / "backups", *repository)
+    await enrol(founder, tmp_path / "early.wallet")
+    await command("backup", "create", founder)
+    shutil.copytree(tmp_path / "backups", tmp_path / "old-backups")
+    await grow(network, tmp_path, reserved_port)
+
+    async def restore():
+        shutil.rmtree(founder)
+        await command("backup", "restore", founder, "--from", tmp_path / "old-backups", *repository)
+
+    for name in ("alder", *MEMBERS):
+        network.kill(name)
+    await restore()
+    network.start("alder")
+    await wait_status(founder, bool)
+    await command("network", "recover", founder)
+    await wait_healthy(founder)
+
+    # One member with the lost blocks cannot stop the founder, because the recovery may have been correct.
+    network.start("birch")
+    await wait_status(founder, lambda status: "Two chains" in status["forks"]["warning"])
+    await enrol(founder, tmp_path / "lost.wallet")
+
+    for name in MEMBERS[1:]:
+        network.start(name)
+    assert await asyncio.to_thread(network.running["alder"].wait, WITHIN_S) == HALTED_STATUS
+    del network.running["alder"]
+    assert "Mistaken recovery" in await attempt("doctor", founder)
+    await wait_status(network.folders["birch"], lambda status: status["healthy"])
+
+    # The operator follows the runbook.
+    assert (await command("network", "lost-changes", founder))["others"]["identity.enrol"] >= 1
+    await restore()
+    await command(
+        "node", "join", founder, "--genesis", founder / "genesis.json", tmp_path / "birch/card.json"
+    )
+    network.start("alder")
+    await require_rejoined(network)
+
+
+@pytest.mark.extended
 @pytest.mark.parametrize("loss", ["backup", "no backup", "no genesis"])
 async def test_a_network_of_one_continues_after_its_operator_recovers_it(network, tmp_path, loss):
     founder = network.folders["alder"]
