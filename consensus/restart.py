@@ -53,7 +53,7 @@ REQUEST_BYTES_MAX: Final = 32
 STATUS_BYTES_MAX: Final = HEADER_BYTES_MAX + CERTIFICATE_BYTES_MAX + REPORTED_VOTES_MAX * 160 + 64
 
 
-class Said(codec.Wire, frozen=True):
+class CompactVote(codec.Wire, frozen=True):
     """A compact form of one of the requester's signed votes. `content` is the value of `evidence.content`."""
 
     kind: Annotated[int, msgspec.Meta(ge=0, le=2)]
@@ -80,23 +80,25 @@ class Status(codec.Wire, frozen=True):
     header: Header
     certificate: CommitCertificate | None
     remembers: bool
-    said: Annotated[list[Said], msgspec.Meta(max_length=REPORTED_VOTES_MAX)]
+    said: Annotated[list[CompactVote], msgspec.Meta(max_length=REPORTED_VOTES_MAX)]
 
 
 # Collecting the requester's votes
 
 
-def compact_vote(message: Signed) -> Said:
+def compact_vote(message: Signed) -> CompactVote:
     """Return the compact form of a signed vote."""
-    return Said(vote_kind(message), message.height, message.view, content(message), message.signature)
+    return CompactVote(vote_kind(message), message.height, message.view, content(message), message.signature)
 
 
-def commit_votes_in(certificate: CommitCertificate, validator_index: int | None) -> list[Said]:
+def commit_votes_in(certificate: CommitCertificate, validator_index: int | None) -> list[CompactVote]:
     """Extract the requester's commit vote from a certificate. `validator_index` is its index in that height's validator
     set.
     """
     return [
-        Said(VoteKind.COMMIT, certificate.height, certificate.view, certificate.block_hash, seal.signature)
+        CompactVote(
+            VoteKind.COMMIT, certificate.height, certificate.view, certificate.block_hash, seal.signature
+        )
         for seal in certificate.seals
         if seal.validator == validator_index
     ]
@@ -104,16 +106,16 @@ def commit_votes_in(certificate: CommitCertificate, validator_index: int | None)
 
 def prepare_votes_in(
     certificate: PreparedCertificate, height: int, validator_index: int | None
-) -> list[Said]:
+) -> list[CompactVote]:
     """Extract the requester's prepare vote from a prepared certificate, which survives a restart of its holder."""
     return [
-        Said(VoteKind.PREPARE, height, certificate.view, certificate.block_hash, signature.signature)
+        CompactVote(VoteKind.PREPARE, height, certificate.view, certificate.block_hash, signature.signature)
         for signature in certificate.signatures
         if signature.validator == validator_index
     ]
 
 
-def latest_votes(votes: Iterable[Said]) -> list[Said]:
+def latest_votes(votes: Iterable[CompactVote]) -> list[CompactVote]:
     """Return the latest REPORTED_VOTES_MAX distinct votes, newest first."""
     distinct_votes = dict.fromkeys(votes)
     newest_first = sorted(
@@ -122,7 +124,7 @@ def latest_votes(votes: Iterable[Said]) -> list[Said]:
     return newest_first[:REPORTED_VOTES_MAX]
 
 
-def _position(vote: Said | Votes) -> tuple[int, int, int]:
+def _position(vote: CompactVote | Votes) -> tuple[int, int, int]:
     """Return a vote's sort key: its generation, height and view. A validator casts its votes in this order."""
     return generation_of(vote.view), vote.height, vote.view
 
@@ -137,7 +139,7 @@ class VerifiedStatus:
     """
 
     tip: int
-    votes: tuple[Said, ...] = ()
+    votes: tuple[CompactVote, ...] = ()
     has_vote_log: bool = True
 
     def merged_with(self, earlier_status: VerifiedStatus | None) -> VerifiedStatus:
@@ -187,7 +189,7 @@ def verify_status(
     return VerifiedStatus(header.height, tuple(status.said), status.remembers)
 
 
-def covers(vote_log: Promise | None, vote: Said) -> bool:
+def covers(vote_log: Promise | None, vote: CompactVote) -> bool:
     """Return whether the vote log contains this vote or has advanced past its height and view."""
     if vote_log is None:
         return False

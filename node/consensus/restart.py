@@ -26,7 +26,7 @@ from consilium.consensus.restart import (
     REQUEST_BYTES_MAX,
     SEARCHED_HEIGHTS,
     STATUS_BYTES_MAX,
-    Said,
+    CompactVote,
     Status,
     StatusRequest,
     Verdict,
@@ -257,7 +257,7 @@ class Restart:
     def _expects(self, status: Status) -> bool:
         return status.nonce == self._nonce and self.verdict is None
 
-    def _add_own_votes(self, votes: Iterable[Said]) -> None:
+    def _add_own_votes(self, votes: Iterable[CompactVote]) -> None:
         """Update this validator's own status with its tip and these verified votes, and assess its log again."""
         own_status = VerifiedStatus(self._executor.store.tip.height, self._current_votes(votes))
         self._answers[self._key] = own_status.merged_with(self._answers.get(self._key))
@@ -283,7 +283,7 @@ class Restart:
             self._founding_verdict = check_result
         return self._founding_verdict or check_result
 
-    def _current_votes(self, votes: Iterable[Said]) -> tuple[Said, ...]:
+    def _current_votes(self, votes: Iterable[CompactVote]) -> tuple[CompactVote, ...]:
         """Return the votes without those that were cast before the network's latest recovery from a lost quorum."""
         return tuple(vote for vote in votes if generation_of(vote.view) >= self._executor.context.generation)
 
@@ -322,7 +322,7 @@ class Restart:
         status = await asyncio.to_thread(self._build_status, request.nonce, peer, received_votes)
         self._sender.send(peer, Kind.STATUS, codec.encode(status), Lane.VOTES)
 
-    def _build_status(self, nonce: bytes, validator_key: bytes, received_votes: list[Said]) -> Status:
+    def _build_status(self, nonce: bytes, validator_key: bytes, received_votes: list[CompactVote]) -> Status:
         """Build a status with the tip and the votes of `validator_key` from received messages, the vote log and recent
         certificates.
         """

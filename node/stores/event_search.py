@@ -29,14 +29,14 @@ class Query(NamedTuple):
     has_single_subject: bool = False
 
 
-class Found(NamedTuple):
+class EventMatches(NamedTuple):
     """Matching events, and the cursor from which to search on, which is None at the tip."""
 
     events: list[tuple[Place, Event]]
     resume_after: Place | None
 
 
-def find_events(chain: ChainStore, query: Query, after: Place, limit: int) -> Found:
+def find_events(chain: ChainStore, query: Query, after: Place, limit: int) -> EventMatches:
     """Search for events after a cursor, with bounded work. This blocks, and raises like `chain.events`."""
     store, mark = chain.event_index(after)
     return search(store, query, after, limit, mark, chain.tip.height)
@@ -44,7 +44,7 @@ def find_events(chain: ChainStore, query: Query, after: Place, limit: int) -> Fo
 
 def search(
     store: KeyValueReader, query: Query, after: Place, limit: int, mark: int, tip_height: int
-) -> Found:
+) -> EventMatches:
     """Return up to `limit` matching events after a cursor. The index covers the heights below `mark`."""
     found: list[tuple[Place, Event]] = []
     kind_prefixes, scanned_count = event_log.kind_prefixes(query.kinds), 0
@@ -61,10 +61,10 @@ def search(
                 found.append((place, event))
                 searcher.misses = 0
                 if len(found) >= limit:
-                    return Found(found, place)
+                    return EventMatches(found, place)
         if (scanned_count := scanned_count + 1) >= SCANNED_EVENTS_MAX:
-            return Found(found, Place(height, EVENT_INDEX_LAST))
-    return Found(found, None)
+            return EventMatches(found, Place(height, EVENT_INDEX_LAST))
+    return EventMatches(found, None)
 
 
 class _Searcher:

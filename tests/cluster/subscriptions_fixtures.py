@@ -11,7 +11,7 @@ from tests.cluster.endpoint import Endpoint
 async def subscribed(endpoint: Endpoint, address: str) -> str:
     """Subscribe to every chart that the practitioner may read, and wait until the hook was shaken hands with."""
     resource = requests.to_resource(
-        requests.Asked(topics.RECORD.url, address, requests.FULL), "x", "requested", ""
+        requests.SubscriptionSettings(topics.RECORD.url, address, requests.FULL), "x", "requested", ""
     )
     headers = {"Authorization": f"Bearer {endpoint.token}", "Content-Type": "application/fhir+json"}
     async with endpoint.http.post(

@@ -64,7 +64,7 @@ async def writes(balancer, ward, webhook_url, refresh_token, name):
     """Return a request for each kind of write. None depends on another."""
     replaced, patched, deleted = [await create(balancer, ward, f"{name} {number}") for number in range(3)]
     subscription = requests.to_resource(
-        requests.Asked(topics.RECORD.url, webhook_url, "id-only"), "x", "requested", ""
+        requests.SubscriptionSettings(topics.RECORD.url, webhook_url, "id-only"), "x", "requested", ""
     )
     member = {"entity": {"reference": f"Patient/{ward.who}"}}
     group = {"resourceType": "Group", "type": "person", "actual": True, "member": [member]}

@@ -69,7 +69,7 @@ async def test_a_clinic_learns_of_every_change_that_a_sender_makes() -> None:
             client = AsyncFHIRClient(hospital.url, authorization=f"Bearer {hospital.token}")
             await writes_with_its_own_ids(client)
 
-            asked = requests.Asked(
+            asked = requests.SubscriptionSettings(
                 topics.RECORD.url, address, requests.FULL, filters=("Observation?status=final",)
             )
             await send(clinic, "POST", "Subscription", requests.to_resource(asked, "x", "requested", ""), 201)

@@ -47,7 +47,9 @@ async def recorded(
 
 async def subscribed(endpoint: Endpoint, address: str) -> None:
     """To results in every chart that the practitioner may read."""
-    wanted = requests.Asked(topics.RECORD.url, address, requests.FULL, ("Observation?code=718-7",))
+    wanted = requests.SubscriptionSettings(
+        topics.RECORD.url, address, requests.FULL, ("Observation?code=718-7",)
+    )
     headers = {"Authorization": f"Bearer {endpoint.token}", "Content-Type": "application/fhir+json"}
     body = json.dumps(requests.to_resource(wanted, "x", "requested", ""))
     async with endpoint.http.post(f"{endpoint.url}/Subscription", data=body, headers=headers) as answer:

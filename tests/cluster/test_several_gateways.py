@@ -35,7 +35,7 @@ WRITERS, WRITES = 4, 6
 
 async def subscribe(balancer, address, **settings):
     resource = requests.to_resource(
-        requests.Asked(topics.RECORD.url, address, "id-only", **settings), "x", "requested", ""
+        requests.SubscriptionSettings(topics.RECORD.url, address, "id-only", **settings), "x", "requested", ""
     )
     return (await balancer.ask("POST", f"{FHIR}/Subscription", 201, json=resource)).body["id"]
 

@@ -9,7 +9,7 @@ from consilium.applications.trials import client, privacy
 from consilium.applications.trials.client import recruiting
 from consilium.applications.trials.contract import recruitment
 from consilium.applications.trials.database import ranks, schema, store
-from consilium.applications.trials.database.store import Asked, Person, SiteLog
+from consilium.applications.trials.database.store import Person, SavedInvitation, SiteLog
 from consilium.applications.trials.database.tables import LogTables, log_key
 from consilium.applications.trials.database.values import default_path
 from consilium.applications.trials.model.private_data import Entry
@@ -110,7 +110,7 @@ def test_the_chosen_participants_and_invitees_are_read_without_the_others(databa
                 tables.add_person(Person(participant=identifier(number), name=str(number)))
                 tables.add_entry(entry(number + 1, identifier(number)))
                 tables.add_invitation(
-                    Asked(identifier(number), b"call", b"sealed", [identifier(100 + number)])
+                    SavedInvitation(identifier(number), b"call", b"sealed", [identifier(100 + number)])
                 )
 
             def read(reader):
@@ -151,7 +151,7 @@ async def test_a_cut_list_of_invitees_has_the_latest_and_no_withdrawn_invitation
     async with SiteLog.of_trial(database, TRIAL) as log:
         for invitation_id, numbers in ((b"first", [0]), (b"second", [1, 2]), (b"third", [3]), (b"third", [])):
             await log.save_invitation(
-                Asked(invitation_id, b"call", b"sealed", list(map(identifier, numbers)))
+                SavedInvitation(invitation_id, b"call", b"sealed", list(map(identifier, numbers)))
             )
     for limit, numbers, is_truncated in ((4, [0, 1, 2], False), (3, [1, 2], True)):
         monkeypatch.setattr(store, "INVITEES_MAX", limit)

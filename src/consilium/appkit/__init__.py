@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     )
     from consilium.appkit.cli.commands import group, lazy_group
     from consilium.appkit.cli.help_pages import folded
-    from consilium.appkit.cli.idempotency import Keep, Once, Retyped
+    from consilium.appkit.cli.idempotency import IdempotentRunner, Keep, Once, Retyped
     from consilium.appkit.cli.inputs import (
         beginning,
         digits,
@@ -211,6 +211,7 @@ __all__ = [
     "FreeSlot",
     "Funds",
     "HeldEscrow",
+    "IdempotentRunner",
     "InboxFeed",
     "Issue",
     "ItemId",

@@ -47,6 +47,7 @@ if TYPE_CHECKING:
         DOCUMENT_BYTES_MAX,
         Document,
         Found,
+        LocatedResource,
         encoded as encode_document,
     )
     from consilium.formats.fhir.dosage import dosage_text
@@ -94,6 +95,7 @@ __all__ = [
     "Json",
     "KnownName",
     "ListedMedication",
+    "LocatedResource",
     "Member",
     "OfficialNumber",
     "Resource",

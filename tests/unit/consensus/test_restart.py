@@ -37,7 +37,7 @@ from consilium.consensus.restart import (
     NEVER,
     REPORTED_VOTES_MAX,
     STATUS_BYTES_MAX,
-    Said,
+    CompactVote,
     Status,
     Verdict,
     VerifiedStatus,
@@ -108,7 +108,9 @@ def lives() -> list[Life]:
 LIVES = lives()
 
 
-def answers(*said: Said, top: int = H - 1, of: tuple[int, ...] = (0, 1, 2, 3)) -> dict[bytes, VerifiedStatus]:
+def answers(
+    *said: CompactVote, top: int = H - 1, of: tuple[int, ...] = (0, 1, 2, 3)
+) -> dict[bytes, VerifiedStatus]:
     shown = {KEYS[place].public: VerifiedStatus(top) for place in of}
     if said:
         shown[KEYS[of[0]].public] = VerifiedStatus(top, said)
@@ -389,7 +391,7 @@ def test_the_largest_status_fits_its_size_limit() -> None:
     many = ValidatorSet([Validator(bytes([place]) * 32, bytes(16)) for place in range(60)])
     certificate = commit_certificate(BLOCK, 0, [0] * many.quorum)
     said = [
-        Said(kind, codec.UINT_MAX - view, codec.UINT_MAX, bytes(32), bytes(64))
+        CompactVote(kind, codec.UINT_MAX - view, codec.UINT_MAX, bytes(32), bytes(64))
         for view, kind in itertools.islice(
             itertools.product(range(REPORTED_VOTES_MAX), range(3)), REPORTED_VOTES_MAX
         )

@@ -8,7 +8,7 @@ from consilium.applications.questions.database import schema as questions
 from consilium.applications.questions.database.tables import AnswerTables
 from consilium.applications.trials.database import schema as trials
 from consilium.applications.trials.database.tables import LogTables
-from consilium.applications.trials.database.values import Asked, Person
+from consilium.applications.trials.database.values import Person, SavedInvitation
 from consilium.gateway.protocols.audit import log
 from consilium.gateway.workflows.staff import draft_store, handovers
 from consilium.ledger.errors import Refused
@@ -29,7 +29,7 @@ def add_used_values(transaction):
 
 
 def add_invitation(transaction):
-    invitation = Asked(invitation=b"id", call=b"call", sealed=b"sealed", people=[ADA, BEA])
+    invitation = SavedInvitation(invitation=b"id", call=b"call", sealed=b"sealed", people=[ADA, BEA])
     LogTables(transaction, b"log").add_invitation(invitation)
 
 
@@ -78,11 +78,13 @@ def test_a_handover_keeps_the_other_patients_notes(database):
     store, giver, taker = handovers.Handovers(database), b"g" * 16, b"t" * 16
     notes = [handovers.Line(patient.hex(), "Name", "Check the drain.") for patient in (ADA, BEA)]
     database.erase(ADA, [handovers.SCHEMA])
-    handover, repeated = (store.give(giver, handovers.Asked(taker.hex(), notes), 0) for _ in range(2))
+    handover, repeated = (
+        store.give(giver, handovers.HandoverRequest(taker.hex(), notes), 0) for _ in range(2)
+    )
     assert (handover.lines, repeated, store.of(taker)) == (notes[1:], handover, [handover])
     assert database.keys.of_patient(database.patient_ref(ADA)) is None
     with pytest.raises(Refused, match=r"database\.erased"):
-        store.give(giver, handovers.Asked(taker.hex(), notes[:1]), 0)
+        store.give(giver, handovers.HandoverRequest(taker.hex(), notes[:1]), 0)
 
 
 def test_a_refused_draft_about_several_patients_creates_no_key(database):

@@ -20,7 +20,7 @@ from consilium.gateway.protocols.smart.schema import BROWSER_KEYS
 from consilium.gateway.protocols.smart.signing_key import load_signing_key
 from consilium.gateway.protocols.subscriptions import store as subscriptions, topics
 from consilium.gateway.protocols.subscriptions.legacy import SETTINGS_KEY
-from consilium.gateway.protocols.subscriptions.requests import Asked
+from consilium.gateway.protocols.subscriptions.requests import SubscriptionSettings
 from consilium.gateway.shared.core.subscribers import Subscriber
 from consilium.gateway.workflows.staff import draft_texts, patients
 from consilium.gateway.workflows.staff.draft_store import DraftStore
@@ -86,7 +86,9 @@ def write_files(folder, wallet, key):
             "seen (digest, until_ms)": [(hashlib.sha256(b"3:appjti").digest(), 9)],
         },
     )
-    asked = msgspec.json.encode(Asked(topics.CONSENT.url, "https://canary.example/", headers=("A: canary",)))
+    asked = msgspec.json.encode(
+        SubscriptionSettings(topics.CONSENT.url, "https://canary.example/", headers=("A: canary",))
+    )
     settings = (
         msgspec.json.encode(Subscriber(LEE, "app")),
         boxes.lock(SETTINGS_KEY.digest(wallet.root), asked),

@@ -1,6 +1,6 @@
 """Idempotent commands: a command takes effect once, even if the user repeats it after a lost response or by accident.
 
-    retyped = Retyped(folder, report.when_told)
+    retyped = IdempotentRunner(folder, report.when_told)
     done = await retyped.once(session, f"transfer {to.hex()} {amount}", lambda keep: client.transfer(…, keep=keep))
 
 The command's text is the idempotency key of a stored outbox entry. Repeating the command reports that entry's
@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from consilium.appkit.cli.idempotency_entry import SENT, TOLD, Kept, read_entry
+from consilium.appkit.cli.idempotency_entry import SENT, TOLD, OutboxEntry, read_entry
 from consilium.appkit.cli.start_time import began_s
 from consilium.appkit.cli.timestamps import when
 from consilium.client.rpc import Committed
@@ -59,12 +59,12 @@ class Once:
 class _ConcurrentEntry(Exception):
     """Signals that a concurrent command saved an entry with the same idempotency key first."""
 
-    def __init__(self, entry: Kept) -> None:
+    def __init__(self, entry: OutboxEntry) -> None:
         super().__init__()
         self.entry = entry
 
 
-class Retyped:
+class IdempotentRunner:
     """Runs commands idempotently.
 
     Args:
@@ -113,7 +113,7 @@ class Retyped:
             store = _EntryFile(self.folder / f"{digest}{SENT}", self._after_report, since_s)
         else:
             store = _DatabaseEntry(self._store, digest, self._after_report, since_s)
-        outbox = Outbox[Kept](session, store)
+        outbox = Outbox[OutboxEntry](session, store)
         entry = await store.load()
         while True:
             if entry is not None and (transaction := await _resume(outbox, store, entry)) is not None:
@@ -126,12 +126,15 @@ class Retyped:
                 await outbox.complete()
                 return Once(transaction, is_again=True, beside=entry.beside)
             try:
-                transaction = await outbox.run(perform, lambda raw: Kept(raw, tuple(beside)))
+                transaction = await outbox.run(perform, lambda raw: OutboxEntry(raw, tuple(beside)))
             except _ConcurrentEntry as conflict:
                 entry = conflict.entry
             else:
                 await outbox.complete()
                 return Once(transaction, is_again=False, beside=tuple(beside))
+
+
+Retyped = IdempotentRunner  # Earlier releases use this name.
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,11 +145,11 @@ class _EntryFile:
     after_report: Callable[[Callable[[], None]], None]
     since_s: float
 
-    async def load(self) -> Kept | None:
+    async def load(self) -> OutboxEntry | None:
         """Return the entry, unless its result was reported before this command started."""
         return self._load()
 
-    def _load(self) -> Kept | None:
+    def _load(self) -> OutboxEntry | None:
         if self.path.exists():
             return read_entry(self.path)
         reported_path = self.path.with_suffix(TOLD)
@@ -155,7 +158,7 @@ class _EntryFile:
                 return read_entry(reported_path)
         return None
 
-    async def save(self, kept: Kept) -> None:
+    async def save(self, kept: OutboxEntry) -> None:
         private_folder(self.path.parent)
         with exclusive_folder_lock(
             self.path.parent
@@ -164,7 +167,7 @@ class _EntryFile:
                 raise _ConcurrentEntry(existing_entry)
             write_over(self.path, msgspec.json.encode(kept), SECRET_MODE)
 
-    async def settle(self, kept: Kept, outcome: Outcome) -> None:
+    async def settle(self, kept: OutboxEntry, outcome: Outcome) -> None:
         if outcome == "committed":
             self.after_report(partial(self.mark_reported, kept))
             return
@@ -172,7 +175,7 @@ class _EntryFile:
             if _holds_entry(self.path, kept):
                 self.path.unlink()
 
-    def mark_reported(self, entry: Kept) -> None:
+    def mark_reported(self, entry: OutboxEntry) -> None:
         """Mark the entry as reported, and delete old reported entries.
 
         Only commands that have already started treat a reported entry as a retry.
@@ -196,10 +199,10 @@ class _DatabaseEntry:
     after_report: Callable[[Callable[[], None]], None]
     since_s: float
 
-    async def load(self) -> Kept | None:
+    async def load(self) -> OutboxEntry | None:
         return await self.store.run(lambda transaction: self._row(transaction).get(self.since_s))
 
-    async def save(self, kept: Kept) -> None:
+    async def save(self, kept: OutboxEntry) -> None:
         def save(transaction: DatabaseTransaction) -> None:
             if (existing_entry := self._row(transaction).get(self.since_s)) is not None:
                 raise _ConcurrentEntry(existing_entry)
@@ -207,7 +210,7 @@ class _DatabaseEntry:
 
         await self.store.run(save, write=True)
 
-    async def settle(self, kept: Kept, outcome: Outcome) -> None:
+    async def settle(self, kept: OutboxEntry, outcome: Outcome) -> None:
         def delete(transaction: DatabaseTransaction) -> None:
             if self._row(transaction).get() == kept:
                 self._row(transaction).delete()
@@ -217,7 +220,7 @@ class _DatabaseEntry:
         else:
             await self.store.run(delete, write=True)
 
-    def mark_reported(self, entry: Kept) -> None:
+    def mark_reported(self, entry: OutboxEntry) -> None:
         def mark(transaction: DatabaseTransaction) -> None:
             row = self._row(transaction)
             if row.get() == entry:
@@ -232,12 +235,14 @@ class _DatabaseEntry:
         return EntryRow(transaction, self.store.schema, self.digest)
 
 
-def _holds_entry(path: Path, entry: Kept) -> bool:
+def _holds_entry(path: Path, entry: OutboxEntry) -> bool:
     """Return whether the file still holds this entry, and not one that another command has saved since."""
     return path.exists() and read_entry(path) == entry
 
 
-async def _resume(outbox: Outbox[Kept], store: _EntryFile | _DatabaseEntry, entry: Kept) -> Committed | None:
+async def _resume(
+    outbox: Outbox[OutboxEntry], store: _EntryFile | _DatabaseEntry, entry: OutboxEntry
+) -> Committed | None:
     """Resume a stored outbox entry, and return its committed transaction or None.
 
     An entry that was signed for a different network cannot be a retry of this command, so it is discarded.

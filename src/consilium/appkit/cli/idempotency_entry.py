@@ -18,16 +18,16 @@ FILE_BYTES_MAX: Final = 512 * 1024
 BESIDE_MAX: Final = 1_000
 
 
-class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class OutboxEntry(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A stored outbox entry: the signed transaction and the values stored with it."""
 
     transaction: Annotated[bytes, msgspec.Meta(max_length=TRANSACTION_BYTES_MAX)]
     beside: Annotated[tuple[str, ...], msgspec.Meta(max_length=BESIDE_MAX)]
 
 
-def read_entry(path: Path) -> Kept:
+def read_entry(path: Path) -> OutboxEntry:
     """Read an entry's file. Raises Refused `cli.bad_value` if it is malformed."""
     try:
-        return msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=Kept)
+        return msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=OutboxEntry)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Refused("cli.bad_value", f"{path}: {error}") from None

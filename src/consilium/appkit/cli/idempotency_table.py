@@ -1,4 +1,4 @@
-"""The table in which a store keeps the outbox entries of idempotent commands (`idempotency.Retyped`).
+"""The table in which a store keeps the outbox entries of idempotent commands (`idempotency.IdempotentRunner`).
 
 A store's schema calls `declare`. The institution's key encrypts the entries, which may hold bearer codes.
 """
@@ -12,7 +12,7 @@ from typing import Final
 
 import sqlalchemy as sa
 
-from consilium.appkit.cli.idempotency_entry import SENT, TOLD, Kept, read_entry
+from consilium.appkit.cli.idempotency_entry import SENT, TOLD, OutboxEntry, read_entry
 from consilium.database import DatabaseTransaction, StoreSchema, Unowned
 from consilium.runtime.files import names_in
 
@@ -56,14 +56,14 @@ class EntryRow:
         self._table = schema.metadata.tables[f"{schema.name}_{_NAME}"]
         self._key = transaction.database.lookup("idempotency key", key_digest)
 
-    def get(self, since_s: float | None = None) -> Kept | None:
+    def get(self, since_s: float | None = None) -> OutboxEntry | None:
         """Return the entry if it is unreported, or if it was reported at or after `since_s`."""
         row = self._transaction.execute(self._table.select().where(self._table.c.key == self._key)).first()
         if row is None or (row.reported_s is not None and (since_s is None or row.reported_s < since_s)):
             return None
-        return self._transaction.unpack(row.entry, Kept)
+        return self._transaction.unpack(row.entry, OutboxEntry)
 
-    def put(self, entry: Kept, reported_s: float | None = None) -> None:
+    def put(self, entry: OutboxEntry, reported_s: float | None = None) -> None:
         """Store the entry, with the time at which its result was reported."""
         row = {"key": self._key, "entry": self._transaction.pack(None, entry), "reported_s": reported_s}
         self._transaction.upsert(self._table, row)

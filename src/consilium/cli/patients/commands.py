@@ -28,7 +28,7 @@ from consilium.cli.context.nodes import Target, node_config, target
 from consilium.cli.identity.enrolment import enrolment_phrase
 from consilium.cli.patients import linking, tag_keys
 from consilium.client.operations.identity import patients
-from consilium.client.operations.identity.patients import Found, Member, Shown
+from consilium.client.operations.identity.patients import Member, PatientMatches, Shown
 from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.client.user_files import free_path
@@ -192,7 +192,7 @@ def _identification_answer(identification: Shown) -> Answer:
     return Answer(json_output, f"patient {identification.patient.hex()}, {verdict}: {identification.why}")
 
 
-def _search_answer(search_result: Found, unreachable_nodes: Sequence[tuple[str, Refused]]) -> Answer:
+def _search_answer(search_result: PatientMatches, unreachable_nodes: Sequence[tuple[str, Refused]]) -> Answer:
     failures = [
         {"institution": fault.institution.hex(), **_error_fields(fault.refusal)}
         for fault in search_result.faults

@@ -30,7 +30,7 @@ from consilium.client.format_version import with_unknown
 from consilium.client.linking import document
 from consilium.client.linking.document import Link, VerifiedLink
 from consilium.client.operations.charts import access as reading, charts, linking, unlinking
-from consilium.client.operations.charts.linking import Held, LinkedAccount
+from consilium.client.operations.charts.linking import LinkedAccount, LocalAccount
 from consilium.client.operations.charts.unlinking import Meanwhile
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
@@ -203,7 +203,7 @@ async def _save_and_record(
     session: Session,
     connected_custodians: Sequence[Custodian],
     link_document: Link,
-    held_wallets: Sequence[Held],
+    held_wallets: Sequence[LocalAccount],
     link_path: Path | None,
     write: Callable[[Path, bytes, int], None],
 ) -> Answer:
@@ -558,10 +558,11 @@ def _open_wallets(
     patient_paths: Sequence[Path] | None,
     managed_paths: Sequence[Path] | None,
     passphrase_file: Path | None,
-) -> list[Held]:
-    patient_wallets = [Held(open_wallet(path, passphrase_file)) for path in patient_paths or ()]
+) -> list[LocalAccount]:
+    patient_wallets = [LocalAccount(open_wallet(path, passphrase_file)) for path in patient_paths or ()]
     return patient_wallets + [
-        Held(open_managed_wallet(node, path, passphrase_file), kept=True) for path in managed_paths or ()
+        LocalAccount(open_managed_wallet(node, path, passphrase_file), kept=True)
+        for path in managed_paths or ()
     ]
 
 

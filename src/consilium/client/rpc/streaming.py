@@ -289,13 +289,13 @@ def _parse_error(raw: bytes, address: str, status: int) -> Refused:
     return Refused(error_body.code, printable(error_body.detail))
 
 
-class _Said(msgspec.Struct, frozen=True):
+class _ErrorBody(msgspec.Struct, frozen=True):
     code: str
     detail: str = ""
 
 
 class _Refusals(msgspec.Struct, frozen=True):
-    error: _Said
+    error: _ErrorBody
 
 
 def stream_url(url: str, path: str) -> str:

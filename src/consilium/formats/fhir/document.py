@@ -29,7 +29,7 @@ _json: Final = msgspec.json.Encoder(decimal_format="number")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Found:
+class LocatedResource:
     """A resource and its path in the file, such as `entry[2].resource`.
 
     `container` is set for a contained resource.
@@ -51,6 +51,9 @@ class Found:
         return str(self.value.get("id") or "")
 
 
+Found = LocatedResource  # Earlier releases use this name.
+
+
 class Document:
     """The resources of one FHIR file."""
 
@@ -68,9 +71,9 @@ class Document:
             raise refusal(f"the file has {len(raw)} bytes; the limit is {DOCUMENT_BYTES_MAX}")
         self.raw = raw
         self.refusal = refusal
-        self._resources_by_type: dict[str, list[Found]] = {}
-        self._resources_by_name: dict[str, Found] = {}
-        self._contained_by_id: dict[tuple[int, str], Found] = {}
+        self._resources_by_type: dict[str, list[LocatedResource]] = {}
+        self._resources_by_name: dict[str, LocatedResource] = {}
+        self._contained_by_id: dict[tuple[int, str], LocatedResource] = {}
         self.found = list(_find_resources(_parse_file(raw, refusal), ""))
         if not self.found:
             raise refusal("the file contains no FHIR resource: resourceType is missing")
@@ -86,7 +89,7 @@ class Document:
                 if name:
                     self._resources_by_name.setdefault(name, resource)
 
-    def of(self, kind: str) -> list[Found]:
+    def of(self, kind: str) -> list[LocatedResource]:
         """Return the distinct resources of a type, in file order."""
         if kind not in self._resources_by_type:
             resources = [resource for resource in self.found if resource.kind == kind]
@@ -96,7 +99,7 @@ class Document:
             self._resources_by_type[kind] = resources
         return self._resources_by_type[kind]
 
-    def require(self, *kinds: str) -> list[Found]:
+    def require(self, *kinds: str) -> list[LocatedResource]:
         """Return the resources of the given types. If there are none, raise an error that lists the types present."""
         resources = [resource for kind in kinds for resource in self.of(kind)]
         if not resources:
@@ -104,7 +107,7 @@ class Document:
             raise self.refusal(f"the file contains no {' or '.join(kinds)}, only {present_types[:200]}")
         return resources
 
-    def follow(self, reference: Any, source: Found) -> Found | None:
+    def follow(self, reference: Any, source: LocatedResource) -> LocatedResource | None:
         """Resolve a Reference in `source`. Return None if its target is not in the file."""
         reference_text = reference.get("reference") if isinstance(reference, dict) else None
         if not isinstance(reference_text, str) or not reference_text:
@@ -116,9 +119,9 @@ class Document:
             "/".join(reference_text.split("/")[-2:])
         )
 
-    def reached(self, wanted: Found, without: Collection[str]) -> list[Found]:
+    def reached(self, wanted: LocatedResource, without: Collection[str]) -> list[LocatedResource]:
         """Return the resources that `wanted` references, directly or indirectly, skipping the types in `without`."""
-        reached_resources: dict[int, Found] = {}
+        reached_resources: dict[int, LocatedResource] = {}
         unvisited = [wanted]
         while unvisited:
             source = unvisited.pop()
@@ -137,7 +140,7 @@ class Document:
                 unvisited.append(target)
         return list(reached_resources.values())
 
-    def excerpt(self, wanted: Found, around: Collection[Found]) -> bytes:
+    def excerpt(self, wanted: LocatedResource, around: Collection[LocatedResource]) -> bytes:
         """Return a JSON Bundle with the resource `wanted` and the resources `around` that it references. The method
         `reached` finds those resources.
         """
@@ -186,13 +189,13 @@ def _parse_file(raw: bytes, refusal: Refusal) -> Any:
         return [read_json(line, DEPTH_MAX, VALUES_MAX) for line in lines]
 
 
-def _find_resources(value: Any, path: str, full_url: str | None = None) -> Iterator[Found]:
+def _find_resources(value: Any, path: str, full_url: str | None = None) -> Iterator[LocatedResource]:
     if isinstance(value, list):
         for position, element in enumerate(value):
             yield from _find_resources(element, f"{path}[{position}]")
     elif isinstance(value, dict) and isinstance(value.get("resourceType"), str):
         if value["resourceType"] == "Bundle":
-            yield Found(value, path, full_url)
+            yield LocatedResource(value, path, full_url)
             for position, entry in enumerate(parts(value.get("entry"))):
                 url = entry.get("fullUrl")
                 entry_path = f"{_path_prefix(path)}entry[{position}].resource"
@@ -203,13 +206,15 @@ def _find_resources(value: Any, path: str, full_url: str | None = None) -> Itera
         if value["resourceType"] == "Parameters":
             yield from _find_in_parameters(value.get("parameter"), f"{_path_prefix(path)}parameter")
             return
-        yield Found(value, path, full_url)
+        yield LocatedResource(value, path, full_url)
         for position, contained_resource in enumerate(parts(value.get("contained"))):
             if isinstance(contained_resource.get("resourceType"), str):
-                yield Found(contained_resource, f"{_path_prefix(path)}contained[{position}]", None, value)
+                yield LocatedResource(
+                    contained_resource, f"{_path_prefix(path)}contained[{position}]", None, value
+                )
 
 
-def _find_in_parameters(value: Any, path: str) -> Iterator[Found]:
+def _find_in_parameters(value: Any, path: str) -> Iterator[LocatedResource]:
     for position, parameter in enumerate(parts(value)):
         parameter_path = f"{path}[{position}]"
         yield from _find_resources(parameter.get("resource"), f"{parameter_path}.resource")

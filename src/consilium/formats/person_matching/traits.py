@@ -27,7 +27,7 @@ _NO_MIDDLE_NAME: Final = frozenset({"nmi", "nmn"})
 """The abbreviations that some registration systems put in place of a missing middle name or initial."""
 
 
-class Word(msgspec.Struct, frozen=True, array_like=True):
+class HashedWord(msgspec.Struct, frozen=True, array_like=True):
     """One word of a name: its hash, the hash of its initial, and whether it is only an initial."""
 
     whole: bytes
@@ -38,7 +38,7 @@ class Word(msgspec.Struct, frozen=True, array_like=True):
 class Name(msgspec.Struct, frozen=True, array_like=True):
     """A name: its words, and hashes of their concatenation, so that Mary Ann matches Maryann."""
 
-    words: tuple[Word, ...]
+    words: tuple[HashedWord, ...]
     joined: tuple[bytes, ...]
 
 
@@ -150,7 +150,7 @@ def hashed_name(parts: Sequence[str], salt: bytes) -> Name | None:
     ]
     return Name(
         tuple(
-            Word(salted_hash(salt, "word", word), salted_hash(salt, "initial", word[0]), len(word) == 1)
+            HashedWord(salted_hash(salt, "word", word), salted_hash(salt, "initial", word[0]), len(word) == 1)
             for word in words[:WORDS_MAX]
         ),
         tuple(salted_hash(salt, "joined", "".join(order)) for order in (words, rotated_words)),

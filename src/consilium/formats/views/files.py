@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from consilium.formats.fhir.document import DOCUMENT_BYTES_MAX, Document, Found
+from consilium.formats.fhir.document import DOCUMENT_BYTES_MAX, Document, LocatedResource
 from consilium.formats.views.definition import View
 from consilium.formats.views.runner import Row, rows_of
 from consilium.ledger.catalogue import entry_of
@@ -61,7 +61,7 @@ def rows_in(view: View, path: Path) -> Iterator[Row]:
                 ) from None
 
 
-def _key(resource: Found) -> str:
+def _key(resource: LocatedResource) -> str:
     """Return a resource's id. An entry of a transaction often has none, and other entries refer to it by its UUID."""
     address = resource.full_url or ""
     return resource.id or (address.removeprefix(_UUID) if address.startswith(_UUID) else "")

@@ -23,7 +23,7 @@ def published(config: Config, port: int, url: str) -> Iterator[None]:
     if config.gateway.node:  # The node is on another machine, and takes the URL from its configuration.
         yield
         return
-    address = gateway_address.Word(port, url)
+    address = gateway_address.GatewayAddress(port, url)
     gateway_address.publish_address(config.data_dir, address)
     try:
         yield

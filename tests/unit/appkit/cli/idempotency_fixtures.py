@@ -6,7 +6,7 @@ import os
 
 from consilium.appkit import LazyStore
 from consilium.appkit.cli import idempotency, idempotency_table
-from consilium.appkit.cli.idempotency import Keep, Retyped
+from consilium.appkit.cli.idempotency import IdempotentRunner, Keep
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id
 from consilium.contracts import registry
@@ -26,7 +26,7 @@ class Storage:
         self.folder, self.store = folder, database and LazyStore(database, __name__)
 
     def retyped(self, when_told=lambda act: act()):
-        return Retyped(self.folder, when_told, self.store)
+        return IdempotentRunner(self.folder, when_told, self.store)
 
     def entries(self):
         if self.store is None:

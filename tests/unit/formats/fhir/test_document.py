@@ -9,7 +9,7 @@ import pytest
 
 from consilium.contracts.kernel.operation import Refusal
 from consilium.formats.fhir import document
-from consilium.formats.fhir.document import Document, Found
+from consilium.formats.fhir.document import Document, LocatedResource
 from consilium.ledger.errors import Refused
 
 BAD: Refusal = Refusal("bundle.not_json", "", "")
@@ -31,7 +31,7 @@ def resource(kind: str, name: str, **members: Any) -> dict[str, Any]:
     return {"resourceType": kind, "id": name, **members}
 
 
-def ids(found: list[Found]) -> list[str]:
+def ids(found: list[LocatedResource]) -> list[str]:
     return [one.id for one in found]
 
 

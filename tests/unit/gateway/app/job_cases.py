@@ -34,7 +34,7 @@ from consilium.gateway.protocols.smart.browser_sessions import BrowserSessions
 from consilium.gateway.protocols.smart.schema import GRANTS, LOGIN_CHECKS
 from consilium.gateway.protocols.subscriptions import schema as subscriptions, topics
 from consilium.gateway.protocols.subscriptions.models import ACTIVE, Subscription
-from consilium.gateway.protocols.subscriptions.requests import Asked
+from consilium.gateway.protocols.subscriptions.requests import SubscriptionSettings
 from consilium.gateway.protocols.subscriptions.store import Store
 from consilium.gateway.shared.core.subscribers import Subscriber
 from consilium.gateway.shared.state import notice_delivery
@@ -94,7 +94,7 @@ def publish(site, kind, data=b""):
 
 
 def subscribe(site, topic):
-    settings = Asked(topic.url, "https://hook.example/")
+    settings = SubscriptionSettings(topic.url, "https://hook.example/")
     subscriber = Subscriber(MEMBER, "app", None)
     Store(site.database).add(Subscription("s", subscriber, settings, ACTIVE, "", str(Cursor(0, 0))))
     return missing(counter(site, subscriptions.QUEUE))

@@ -5,7 +5,7 @@ from importlib import import_module
 
 import pytest
 
-from consilium.appkit.cli.idempotency_entry import Kept
+from consilium.appkit.cli.idempotency_entry import OutboxEntry
 from consilium.appkit.cli.idempotency_table import EntryRow
 from consilium.applications.claims.database.schema import (
     DRAFTS as DRAFT_CLAIMS,
@@ -46,7 +46,7 @@ def fill(database):
     for schema in SCHEMAS:
         database.prepare(schema, import_module(schema.legacy).paths(database.config))
     with database.write() as transaction:
-        EntryRow(transaction, REWARDS, "key").put(Kept(b"transaction", ()), 1_800_000_000.25)
+        EntryRow(transaction, REWARDS, "key").put(OutboxEntry(b"transaction", ()), 1_800_000_000.25)
         reward_goals.put_offer(transaction, Offer(b"programme", ("adherence",)))
         reward_goals.put(transaction, Participant(prescription.ADA, b"secret"))
         AnswerTables(transaction).save_used_values(b"table", {questions.PATIENTS[0]: {"weight": 70}})
@@ -56,7 +56,7 @@ def fill(database):
         aggregations.add_round(b"aggregation", 0, SavedRound(b"", b"vector"))
         for patient in (None, prescription.ADA):
             slip = slips.new()
-            prescription.SlipTables(transaction).put(slip, prescription.Kept(code=slip.code), patient)
+            prescription.SlipTables(transaction).put(slip, prescription.SavedSlip(code=slip.code), patient)
         owner = database.patient_ref(prescription.ADA)
         row, value = {"key": b"key", "patient": owner}, transaction.encrypt(owner, b"value")
         transaction.insert(

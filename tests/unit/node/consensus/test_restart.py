@@ -28,7 +28,7 @@ from consilium.consensus.promise import (
 )
 from consilium.consensus.restart import (
     SEARCHED_HEIGHTS,
-    Said,
+    CompactVote,
     Status,
     StatusRequest,
     Verdict,
@@ -534,7 +534,7 @@ async def test_a_restarted_peer_reports_the_votes_stored_in_its_vote_log() -> No
     network.promises[1] = promise_commit(promise_prepare(no_promise(6), 0, block), certificate)
     network.build()
     status = network.restarts[1]._build_status(bytes(16), network.nodes[3].key.public, [])
-    assert Said(0, 6, 0, block.hash, certificate.signatures[2].signature) in status.said
+    assert CompactVote(0, 6, 0, block.hash, certificate.signatures[2].signature) in status.said
     async with asking(network, 3):
         await until(lambda: network.released[3] is not None)
     assert network.restarts[3].verdict is not None

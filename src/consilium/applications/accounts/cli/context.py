@@ -11,13 +11,13 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Annotated, Final, NamedTuple
 
 from consilium.appkit import (
+    IdempotentRunner,
     Keep,
     LazyStore,
     Made,
     Node,
     Once,
     Report,
-    Retyped,
     StoreLocation,
     exclusive_lock,
     option,
@@ -111,7 +111,7 @@ class PaymentService:
             [key_part.hex() if isinstance(key_part, bytes) else key_part for key_part in command_key]
         )
         try:
-            retyped = Retyped(self._folder, self._report.when_told, self._store)
+            retyped = IdempotentRunner(self._folder, self._report.when_told, self._store)
             submission = await retyped.once(
                 self._session, key_json, perform, saved_values, however_late=however_late
             )

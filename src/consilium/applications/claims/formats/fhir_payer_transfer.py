@@ -31,7 +31,15 @@ from consilium.applications.claims.model.documents import (
     ResponseDocument,
     same,
 )
-from consilium.formats import Found, Json, coded, concept, encode_document as encoded, identity, lean
+from consilium.formats import (
+    Json,
+    LocatedResource,
+    coded,
+    concept,
+    encode_document as encoded,
+    identity,
+    lean,
+)
 from consilium.ledger.api import Refused
 
 DROPPED_ELEMENTS: Final = frozenset({"implicitRules", "insurance", "related"})
@@ -126,9 +134,11 @@ def _original_claim(bill: ClaimDocument) -> Json:
     claims = [resource.entry for resource in source.resources("Claim") if same(resource.names(), bill.names)]
     if not claims:
         return {}
-    referenced_resources: dict[int, tuple[str, Found]] = {}
+    referenced_resources: dict[int, tuple[str, LocatedResource]] = {}
 
-    def copy_element(value: Any, parent_entry: Found, omitted_names: Collection[str] = ("contained",)) -> Any:
+    def copy_element(
+        value: Any, parent_entry: LocatedResource, omitted_names: Collection[str] = ("contained",)
+    ) -> Any:
         if isinstance(value, list):
             return [copy_element(child, parent_entry) for child in value]
         if not isinstance(value, dict):

@@ -17,7 +17,7 @@ from consilium.applications.claims.model.documents import DOCUMENT_BYTES_MAX, Na
 from consilium.formats import (
     YEARS,
     Document,
-    Found,
+    LocatedResource,
     Member,
     bounded,
     currency_code,
@@ -65,7 +65,7 @@ class Source:
         self.excerpt_bytes = 0
         """The total size of all excerpts. A shared resource is copied into each excerpt that refers to it."""
 
-    def claims_entries(self, entries: Collection[Found]) -> list[Found]:
+    def claims_entries(self, entries: Collection[LocatedResource]) -> list[LocatedResource]:
         """Return the claims resources among `entries` that are not contained in another resource."""
         return [entry for entry in entries if entry.container is None and entry.kind in CLAIMS_RESOURCE_TYPES]
 
@@ -98,7 +98,7 @@ class Resource:
     Invalid elements raise Refused `claims.bad_member`, and invalid amounts `money.*`.
     """
 
-    def __init__(self, source: Source, entry: Found) -> None:
+    def __init__(self, source: Source, entry: LocatedResource) -> None:
         self.source = source
         self.document = source.document
         self.entry = entry
@@ -166,7 +166,7 @@ class Resource:
         if target is not None:
             yield from self._names(target)
 
-    def _names(self, entry: Found) -> Iterator[str]:
+    def _names(self, entry: LocatedResource) -> Iterator[str]:
         if entry.container is None:
             if entry.id:
                 yield f"{entry.kind}|{entry.id}"

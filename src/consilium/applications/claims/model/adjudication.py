@@ -60,7 +60,7 @@ UNIT_PLACES_MAX: Final = 6
 """The maximum number of decimal places in a quantity."""
 
 
-class Used(codec.Wire, frozen=True):
+class UsedService(codec.Wire, frozen=True):
     """A covered service from an earlier claim, with the patient's share of its cost."""
 
     day: date
@@ -78,7 +78,7 @@ class Used(codec.Wire, frozen=True):
 class PlanAccumulators:
     """The accumulators for a plan's limits: out-of-pocket spending, deductible, units and dates of service."""
 
-    def __init__(self, plan: Plan, earlier_usage: Iterable[Used] = ()) -> None:
+    def __init__(self, plan: Plan, earlier_usage: Iterable[UsedService] = ()) -> None:
         self.paid: Counter[int] = Counter()
         """The patient's out-of-pocket spending, by plan year."""
         self.deductible: Counter[int] = Counter()
@@ -91,7 +91,7 @@ class PlanAccumulators:
         for usage in earlier_usage:
             self.add(usage)
 
-    def add(self, usage: Used) -> None:
+    def add(self, usage: UsedService) -> None:
         """Add one service to the accumulators."""
         service_index = self._plan.entry_for(usage.service, usage.modifiers, usage.place)
         year = self._plan.year_of(usage.day)
@@ -120,7 +120,7 @@ def last_day_to_bill(plan: Plan, day: date) -> date:
         return date.max
 
 
-def used(bill: ClaimDocument, reply: ResponseDocument) -> tuple[Used, ...]:
+def used(bill: ClaimDocument, reply: ResponseDocument) -> tuple[UsedService, ...]:
     """Return the services of an approved claim that count towards plan limits. Callers must omit voided and replaced
     claims.
     """
@@ -162,7 +162,7 @@ def decide(
     plan: Plan,
     cover: CoverageDocument,
     bill: ClaimDocument,
-    earlier_usage: Iterable[Used] = (),
+    earlier_usage: Iterable[UsedService] = (),
     *,
     earlier: Sequence[ResponseDocument] = (),
     evidence: str = "",
@@ -446,13 +446,15 @@ def _denied(line: Line, reason: Reason, price: int) -> Decided:
     )
 
 
-def _used(bill: ClaimDocument, line: Line, day: date, decision: Decided) -> Used:
+def _used(bill: ClaimDocument, line: Line, day: date, decision: Decided) -> UsedService:
     """Return a line's contribution to the plan's accumulators, excluding the cost of units that were not covered."""
     price = decision.allowed or 0
     units = line.units if decision.units is None else min(decision.units, line.units)
     uncovered_cost = price - _prorate(price, units, line.units)
     patient_share = max((patient_pays(bill, decision) or 0) - uncovered_cost, 0)
-    usage = Used(day, line.service, units, patient_share, modifiers=modifiers_of(line), place=place_of(line))
+    usage = UsedService(
+        day, line.service, units, patient_share, modifiers=modifiers_of(line), place=place_of(line)
+    )
     if (shares := cost_sharing.shares_of(decision)) is not None:
         return replace(usage, deductible=min(shares.deductible, patient_share))
     # An earlier release recorded no parts, but its reasons show which ones applied.
@@ -465,7 +467,7 @@ def _used(bill: ClaimDocument, line: Line, day: date, decision: Decided) -> Used
     return usage if is_reduced else replace(usage, covered_amount=price - uncovered_cost)
 
 
-def _deductible_of(usage: Used, plan_service: Service | None) -> int:
+def _deductible_of(usage: UsedService, plan_service: Service | None) -> int:
     """Return how much of a service counts towards the deductible. If its parts are unknown, the whole share does."""
     if usage.deductible is not None:
         return usage.deductible

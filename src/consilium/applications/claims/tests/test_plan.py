@@ -15,7 +15,7 @@ from consilium.applications.claims.formats import fhir
 from consilium.applications.claims.model import reasons
 from consilium.applications.claims.model.adjudication import (
     Plan,
-    Used,
+    UsedService,
     covers,
     decide,
     last_day_to_bill,
@@ -113,7 +113,9 @@ def test_the_plan_limits_the_units_of_a_service_per_year() -> None:
     assert said(reply) == (19_200, 40_800, ["partly-used-up", "share"])
     assert reply.lines[0].units == 2
     assert said(reply, 1) == (0, 12_000, ["used-up"])
-    assert used(second, reply) == (Used(DAY, second.lines[0].service, Decimal(2), 4_800, deductible=0),)
+    assert used(second, reply) == (
+        UsedService(DAY, second.lines[0].service, Decimal(2), 4_800, deductible=0),
+    )
 
 
 def test_a_service_repeated_too_soon_is_denied() -> None:
@@ -235,7 +237,7 @@ def test_a_service_that_needs_authorisation_is_pended_until_reviewed() -> None:
 def test_adjudication_is_deterministic_and_its_amounts_add_up(
     terms: Plan, claims: list[ClaimDocument], chance: Any
 ) -> None:
-    before: list[Used] = []
+    before: list[UsedService] = []
     for one in claims:
         reply = decide(terms, cover(last_day=None), one, before)
         assert codec.decode(codec.encode(reply), ResponseDocument, 1 << 20) == reply

@@ -63,7 +63,12 @@ from consilium.applications.claims.formats.fhir_explanation import original
 from consilium.applications.claims.formats.fhir_patients import is_same_patient, patient_of
 from consilium.applications.claims.formats.fhir_prior_payments import attached_reply
 from consilium.applications.claims.model import totals
-from consilium.applications.claims.model.adjudication import Plan, Used as Spent, last_day_to_bill, used
+from consilium.applications.claims.model.adjudication import (
+    Plan,
+    UsedService as Spent,
+    last_day_to_bill,
+    used,
+)
 from consilium.applications.claims.model.authorisations import services
 from consilium.applications.claims.model.cards import PresentedCard, ProviderView
 from consilium.applications.claims.model.documents import (

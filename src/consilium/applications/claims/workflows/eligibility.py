@@ -29,7 +29,7 @@ from consilium.applications.claims.formats.fhir_resource import Resource, Source
 from consilium.applications.claims.model.adjudication import (
     Plan,
     PlanAccumulators,
-    Used,
+    UsedService,
     covers,
     decide,
     listed_price,
@@ -114,7 +114,7 @@ def judge(
     request: Question,
     cover: CoverageDocument | None,
     plan: Plan | None = None,
-    earlier_usage: Iterable[Used] = (),
+    earlier_usage: Iterable[UsedService] = (),
     *,
     time_ms: int,
     zone: tzinfo,
@@ -227,7 +227,7 @@ def _estimate_benefit(
     day: date,
     cover: CoverageDocument,
     plan: Plan,
-    earlier_usage: Sequence[Used],
+    earlier_usage: Sequence[UsedService],
 ) -> Offer:
     """Estimate the benefit for one service alone, assuming that the payer authorises it."""
     service_index = plan.entry_of(line)

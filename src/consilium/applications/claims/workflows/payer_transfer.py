@@ -85,7 +85,7 @@ _HYBRID_MAGIC: Final = b"consilium-claims-history/2\n"
 _WITHDRAWN_STATES: Final = ("replaced", "resent", "voided")
 
 
-class _Asked(msgspec.Struct, frozen=True):
+class _TransferRequest(msgspec.Struct, frozen=True):
     """The file in which a patient requests the transfer of their claims history to a new payer. `coverage` is encrypted
     for the old payer.
     """
@@ -135,7 +135,7 @@ async def ask(session: Session, card: Card, to: bytes, until_ms: int) -> bytes:
     payer = await client.identity_of(session, card.payer)
     await _require_payer(session, to)
     encrypted_card_code = hint(payer.encryption_key, card.look)
-    request = _Asked(
+    request = _TransferRequest(
         FORMAT,
         Hex32(session.chain_id),
         Hex16(card.payer),
@@ -284,12 +284,12 @@ def running(histories: Iterable[ImportedHistory], day: date) -> list[OpenAuthori
 # --- files ------------------------------------------------------------------------------------------------------------
 
 
-def _read_request(raw: bytes) -> _Asked:
+def _read_request(raw: bytes) -> _TransferRequest:
     if len(raw) > REQUEST_BYTES_MAX:
         raise BAD_MOVE(f"{len(raw)} bytes; a request has {REQUEST_BYTES_MAX} at most")
     refuse_newer(raw, "the request", FORMAT)
     try:
-        request = decode_json(raw, _Asked)
+        request = decode_json(raw, _TransferRequest)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise BAD_MOVE(str(error)) from None
     if request.format != FORMAT:
@@ -326,7 +326,7 @@ def _unseal(session: Session, raw: bytes) -> History:
         raise BAD_MOVE(str(error)) from None
 
 
-def _request_digest(request: _Asked) -> Digest:
+def _request_digest(request: _TransferRequest) -> Digest:
     signed_fields = (
         bytes(request.chain_id),
         bytes(request.payer),

@@ -31,7 +31,7 @@ from consilium.applications.devices.model.readings import (
 )
 from consilium.applications.devices.model.timestamps import parse_span
 from consilium.applications.devices.model.units import ucum
-from consilium.formats import Document, Found, Member, read_resource, strict
+from consilium.formats import Document, LocatedResource, Member, read_resource, strict
 
 SUPPORTED_TYPES: Final = ("Observation", "Device", "DeviceMetric", "DeviceUseStatement")
 HARMLESS: Final = {
@@ -94,7 +94,9 @@ def read_fhir(raw: bytes, zone: tzinfo) -> DeviceFileContents:
     )
 
 
-def _read_each(document: Document, resource_type: str, read: Callable[[Found, Member], _T]) -> tuple[_T, ...]:
+def _read_each(
+    document: Document, resource_type: str, read: Callable[[LocatedResource, Member], _T]
+) -> tuple[_T, ...]:
     results = []
     for resource in document.of(resource_type):
         with read_resource(resource.value, BAD_MEMBER, HARMLESS[resource_type]) as fields:
@@ -102,7 +104,7 @@ def _read_each(document: Document, resource_type: str, read: Callable[[Found, Me
     return tuple(results)
 
 
-def _device(resource: Found, fields: Member) -> Device:
+def _device(resource: LocatedResource, fields: Member) -> Device:
     if fields["status"].text() not in ("", "active", "unknown"):
         strict.note("A Device is not active. Its readings count unless you run `consilium devices stop`.")
     types = (
@@ -123,7 +125,7 @@ def _device(resource: Found, fields: Member) -> Device:
     )
 
 
-def _use(document: Document, zone: tzinfo, resource: Found, fields: Member) -> DeviceUse:
+def _use(document: Document, zone: tzinfo, resource: LocatedResource, fields: Member) -> DeviceUse:
     period, moment = fields["timingPeriod"], fields["timingDateTime"]
     end_span = _time(period["end"], zone)
     return DeviceUse(
@@ -135,7 +137,7 @@ def _use(document: Document, zone: tzinfo, resource: Found, fields: Member) -> D
     )
 
 
-def _metric(document: Document, zone: tzinfo, resource: Found, fields: Member) -> Metric:
+def _metric(document: Document, zone: tzinfo, resource: LocatedResource, fields: Member) -> Metric:
     units = [ucum(unit_name.rpartition("|")[2]) for unit_name in fields["unit"].names()]
     calibration_times = [_time(calibration["time"], zone)[0] for calibration in fields["calibration"]]
     return Metric(

@@ -14,7 +14,7 @@ from consilium.applications.devices.formats import fhir_references, fhir_values
 from consilium.applications.devices.model.measurements import IEEE
 from consilium.applications.devices.model.readings import VOID, ClockNote, Names, Reading, Remark
 from consilium.applications.devices.model.timestamps import parse_span
-from consilium.formats import Document, Found, Member, strict
+from consilium.formats import Document, LocatedResource, Member, strict
 
 NUMBER_SYSTEM: Final = "urn:consilium:reading"
 """The identifier system under which exported Observations carry their run and sequence number, such as `2/41`."""
@@ -43,7 +43,7 @@ _NUMBERED: Final = re.compile(rf"{NUMBER_SYSTEM}\|([0-9]{{1,18}})/([0-9]{{1,18}}
 class Observation:
     """A parser for one FHIR Observation. It raises `devices.bad_member` or `devices.wrong_unit` on invalid content."""
 
-    def __init__(self, document: Document, resource: Found, fields: Member, zone: tzinfo) -> None:
+    def __init__(self, document: Document, resource: LocatedResource, fields: Member, zone: tzinfo) -> None:
         """Wrap a resource. `fields` comes from `read_resource`, and `zone` applies to dates and times without a
         zone.
         """

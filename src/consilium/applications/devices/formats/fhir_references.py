@@ -12,17 +12,17 @@ from typing import Final
 
 from consilium.applications.devices.errors import BAD_MEMBER
 from consilium.applications.devices.model.readings import NAMES_MAX, Names
-from consilium.formats import Document, Found, Member, elements
+from consilium.formats import Document, LocatedResource, Member, elements
 
 _TYPED: Final = re.compile(r"(?:.*/)?([A-Z][A-Za-z]+)/([^/]+)(?:/_history/.*)?")
 
 
-def member(resource: Found) -> Member:
+def member(resource: LocatedResource) -> Member:
     """Wrap a resource for checked access to its elements."""
     return Member(resource.value, resource.kind, BAD_MEMBER)
 
 
-def names(resource: Found) -> Names:
+def names(resource: LocatedResource) -> Names:
     """Return a resource's identifiers, followed by its type and id."""
     resource_names = list(member(resource)["identifier"].names())
     if resource.container is None and resource.id:
@@ -35,7 +35,7 @@ def codes(concept: Member) -> Names:
     return bounded(concept.codes())
 
 
-def target_names(document: Document, source: Found, reference: Member) -> Names:
+def target_names(document: Document, source: LocatedResource, reference: Member) -> Names:
     """Return the names of a Reference's target, whether or not the document contains it."""
     target = document.follow(reference.value, source)
     collected_names = [] if target is None else list(names(target) or filter(None, [target.full_url]))
@@ -49,7 +49,9 @@ def target_names(document: Document, source: Found, reference: Member) -> Names:
     return bounded(collected_names)
 
 
-def refers_to_type(document: Document, source: Found, reference: Member, resource_type: str) -> bool:
+def refers_to_type(
+    document: Document, source: LocatedResource, reference: Member, resource_type: str
+) -> bool:
     """Return whether a Reference points to a resource of this type."""
     target = document.follow(reference.value, source)
     if target is not None:

@@ -91,7 +91,7 @@ async def test_a_low_reading_reaches_the_subscriber_and_the_nurse(ward):
     pager = await ward.gateway.service("devices.monitor", scope="system/Task.r")
     async with hook() as (received, address):
         wanted = requests.to_resource(
-            requests.Asked(topics.TASK.url, address, requests.FULL), "x", "requested", ""
+            requests.SubscriptionSettings(topics.TASK.url, address, requests.FULL), "x", "requested", ""
         )
         for caller in (ward.hub, ward.nurse):
             assert (await caller.post("/fhir/Subscription", wanted)).status == 403
@@ -183,7 +183,9 @@ async def test_a_subscription_that_is_changed_to_fhir_tasks_receives_only_new_al
     pager = await ward.gateway.service("devices.monitor", scope="system/*.rs")
     async with hook() as (received, address):
         before, after = (
-            requests.to_resource(requests.Asked(topic.url, address, requests.FULL), "x", "requested", "")
+            requests.to_resource(
+                requests.SubscriptionSettings(topic.url, address, requests.FULL), "x", "requested", ""
+            )
             for topic in (topics.RECORD, topics.TASK)
         )
         identifier = (await pager.post("/fhir/Subscription", before)).json["id"]

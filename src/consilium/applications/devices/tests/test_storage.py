@@ -150,7 +150,7 @@ def released_file(database, *statements):
 
 
 async def test_a_legacy_database_file_is_imported_completely(database):
-    going = codec.encode(recording.Going(b"r" * 16, None, b"signed"))
+    going = codec.encode(recording.QueuedRecord(b"r" * 16, None, b"signed"))
     old = released_file(
         database,
         "UPDATE readings SET nth = -1, person = NULL, sensitivity = NULL, code = 'devices.bound_to_nobody'"

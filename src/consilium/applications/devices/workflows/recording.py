@@ -55,7 +55,7 @@ OUTBOX_ENTRY_BYTES_MAX: Final = TRANSACTION_BYTES_MAX + 1_024
 _T = TypeVar("_T")
 
 
-class Going(codec.Wire, frozen=True):
+class QueuedRecord(codec.Wire, frozen=True):
     """The outbox entry of a daily record.
 
     `transaction` is empty until it is signed, and `outdated` is the record id of the previous version.
@@ -181,11 +181,11 @@ async def _record_day(
     )
 
     payload = Payload(bundle_bytes, daily_record.header(content), (day.sensitivity,), outbox_entry.record)
-    outbox = Outbox[Going](session, _DayOutbox(database, day, retry_ms))
+    outbox = Outbox[QueuedRecord](session, _DayOutbox(database, day, retry_ms))
     try:
         await outbox.run(
             lambda persist: import_records(session, patient, [payload], keep_last=persist, unsorted=True),
-            partial(Going, outbox_entry.record, outbox_entry.outdated),
+            partial(QueuedRecord, outbox_entry.record, outbox_entry.outdated),
         )
     except Refused as refusal:
         if outbox.pending is not None or _is_outage(refusal):
@@ -205,10 +205,10 @@ async def _resume(session: Session, database: DeviceDatabase, now_ms: int) -> li
 
 
 async def _resume_day(
-    session: Session, database: DeviceDatabase, day: Day, outbox_entry: Going, now_ms: int
+    session: Session, database: DeviceDatabase, day: Day, outbox_entry: QueuedRecord, now_ms: int
 ) -> DailyRecordResult | None:
     """Complete a pending day if its record has committed. Otherwise make it due again, and return None."""
-    outbox = Outbox[Going](session, _DayOutbox(database, day, now_ms))
+    outbox = Outbox[QueuedRecord](session, _DayOutbox(database, day, now_ms))
     if not outbox_entry.transaction:
         await database.change(partial(_postpone, day=day, until_ms=now_ms))
     elif await outbox.resume(outbox_entry) is not None:
@@ -217,7 +217,11 @@ async def _resume_day(
 
 
 async def _complete(
-    session: Session, database: DeviceDatabase, outbox: Outbox[Going], day: Day, outbox_entry: Going
+    session: Session,
+    database: DeviceDatabase,
+    outbox: Outbox[QueuedRecord],
+    day: Day,
+    outbox_entry: QueuedRecord,
 ) -> DailyRecordResult:
     """Mark a committed daily record as the correction of that day's previous record, and remove its outbox entry. The
     day counts as recorded even if the ledger rejects the correction.
@@ -251,10 +255,10 @@ class _DayOutbox(NamedTuple):
     day: Day
     retry_ms: int
 
-    async def save(self, going: Going) -> None:
+    async def save(self, going: QueuedRecord) -> None:
         await self.database.change(partial(_save_outbox_entry, day=self.day, outbox_entry=going))
 
-    async def settle(self, going: Going, outcome: Outcome) -> None:
+    async def settle(self, going: QueuedRecord, outcome: Outcome) -> None:
         if outcome == "committed":
             await self.database.change(partial(_mark_recorded, day=self.day, record_id=going.record))
         else:
@@ -293,12 +297,12 @@ def _due_days(transaction: DatabaseTransaction, now_ms: int, limit: int) -> Sequ
     return [_day_of(transaction, row) for row in transaction.execute(query.limit(limit))]
 
 
-def _pending_days(transaction: DatabaseTransaction) -> list[tuple[Day, Going]]:
+def _pending_days(transaction: DatabaseTransaction) -> list[tuple[Day, QueuedRecord]]:
     rows = transaction.execute(tables.DAYS.select().where(tables.DAYS.c.going.is_not(None)))
     return [
         (
             _day_of(transaction, row),
-            codec.decode(transaction.decrypt(row.going), Going, OUTBOX_ENTRY_BYTES_MAX),
+            codec.decode(transaction.decrypt(row.going), QueuedRecord, OUTBOX_ENTRY_BYTES_MAX),
         )
         for row in rows
     ]
@@ -330,16 +334,16 @@ def _latest_version(transaction: DatabaseTransaction, day: Day) -> tuple[bytes |
     )
 
 
-def _begin_day(transaction: DatabaseTransaction, day: Day) -> tuple[Going, bytes, int]:
+def _begin_day(transaction: DatabaseTransaction, day: Day) -> tuple[QueuedRecord, bytes, int]:
     previous_record_id, version, patient = _latest_version(transaction, day)
-    outbox_entry = Going(new_id(), previous_record_id)
+    outbox_entry = QueuedRecord(new_id(), previous_record_id)
     _update_day(
         transaction, day, due_ms=None, going=transaction.encrypt(day.person, codec.encode(outbox_entry))
     )
     return outbox_entry, patient, version
 
 
-def _save_outbox_entry(transaction: DatabaseTransaction, day: Day, outbox_entry: Going) -> None:
+def _save_outbox_entry(transaction: DatabaseTransaction, day: Day, outbox_entry: QueuedRecord) -> None:
     _require_day_row(transaction, day)  # Encrypting for an erased patient would create a new key.
     _update_day(transaction, day, going=transaction.encrypt(day.person, codec.encode(outbox_entry)))
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from consilium.appkit import utc_now
 from consilium.applications.prescription.database.schema import PREFIXES, SLIPS
-from consilium.applications.prescription.formats.slip_files import Kept, Saved, local_names
+from consilium.applications.prescription.formats.slip_files import Saved, SavedSlip, local_names
 from consilium.applications.prescription.model import refills
 from consilium.applications.prescription.model.slip import Slip, View
 from consilium.database import DatabaseTransaction, PatientRef
@@ -26,7 +26,7 @@ class _Row(msgspec.Struct, frozen=True):
     """
 
     names: tuple[str, ...]
-    kept: Kept
+    kept: SavedSlip
     changed_s: float
     queued: tuple[bytes, ...] = ()
     account: bytes | None = None
@@ -44,7 +44,7 @@ class SlipTables:
         row, _ = self._load_row(slip)
         return None if row is None else Saved(row.names[0], row.kept, row.changed_s)
 
-    def put(self, slip: View, stored_slip: Kept, patient: bytes | None = None) -> str:
+    def put(self, slip: View, stored_slip: SavedSlip, patient: bytes | None = None) -> str:
         """Save a slip and return its local name.
 
         It is encrypted under the patient's key if the patient's id is given now or was given earlier. An erased
@@ -99,7 +99,7 @@ class SlipTables:
         # An erased patient's slip is saved under the institution's key while an operation on it is pending.
         self._transaction.scrubs_log |= has_row
 
-    def starting_with(self, name_prefix: str) -> list[tuple[str, Kept]]:
+    def starting_with(self, name_prefix: str) -> list[tuple[str, SavedSlip]]:
         """Return the slips with a local name that starts with `name_prefix`, which must consist of whole character
         groups.
         """
@@ -112,40 +112,40 @@ class SlipTables:
             key=lambda named_slip: named_slip[0],
         )
 
-    def all_slips(self) -> list[tuple[str, Kept]]:
+    def all_slips(self) -> list[tuple[str, SavedSlip]]:
         """Return every saved slip, sorted by local name."""
         rows = [self._unpack(row) for page in self._transaction.pages(SLIPS) for row in page]
         return sorted(((row.names[0], row.kept) for row in rows), key=lambda named_slip: named_slip[0])
 
-    def held_by(self, pharmacy: str) -> list[Kept]:
+    def held_by(self, pharmacy: str) -> list[SavedSlip]:
         """Return the slips that a pharmacy has claimed."""
         query = SLIPS.select().where(SLIPS.c.holder == self._holder_hash(pharmacy))
         return [self._unpack(row).kept for row in self._transaction.execute(query).all()]
 
-    def held_page(self, pharmacy: str, after_key: bytes, limit: int) -> tuple[list[Kept], bytes | None]:
+    def held_page(self, pharmacy: str, after_key: bytes, limit: int) -> tuple[list[SavedSlip], bytes | None]:
         """Return a page of the slips that a pharmacy has claimed, and the next page's `after_key` if there is one."""
         query = SLIPS.select().where(SLIPS.c.holder == self._holder_hash(pharmacy), SLIPS.c.key > after_key)
         rows = self._transaction.execute(query.order_by(SLIPS.c.key).limit(limit + 1)).all()
         next_key = rows[limit - 1].key if len(rows) > limit else None
         return [self._unpack(row).kept for row in rows[:limit]], next_key
 
-    def filled_for(self, patient: str) -> list[Kept]:
+    def filled_for(self, patient: str) -> list[SavedSlip]:
         """Return one patient's saved prescriptions for which a refill date has been stored. `patient` is the normalised
         name from `refills.patient_key`.
         """
         return [row.kept for row in self._rows_by_prefix(self._patient_hash(patient))]
 
-    def of_patient(self, patient: bytes) -> list[tuple[bytes, Kept]]:
+    def of_patient(self, patient: bytes) -> list[tuple[bytes, SavedSlip]]:
         """Return the slips that name a patient's id on the ledger, each with its key in the table."""
         return [(row.key, self._unpack(row).kept) for row in self._transaction.rows_of(SLIPS, patient)]
 
-    def page_after(self, key: bytes, limit: int) -> list[tuple[bytes, PatientRef, Kept]]:
+    def page_after(self, key: bytes, limit: int) -> list[tuple[bytes, PatientRef, SavedSlip]]:
         """Return the slips of known patients that follow a key in the table, each with its key and its patient."""
         query = SLIPS.select().where(SLIPS.c.key > key, SLIPS.c.patient.is_not(None))
         rows = self._transaction.execute(query.order_by(SLIPS.c.key).limit(limit)).all()
         return [(row.key, row.patient, self._unpack(row).kept) for row in rows]
 
-    def page_with_accounts(self, key: bytes, limit: int) -> list[tuple[bytes, bytes | None, Kept]]:
+    def page_with_accounts(self, key: bytes, limit: int) -> list[tuple[bytes, bytes | None, SavedSlip]]:
         """Return the same slips as `page_after`, each with its key and its patient's account if that is stored."""
         query = SLIPS.select().where(SLIPS.c.key > key, SLIPS.c.patient.is_not(None))
         rows = self._transaction.execute(query.order_by(SLIPS.c.key).limit(limit)).all()

@@ -40,7 +40,7 @@ from consilium.applications.prescription.model.document import (
 from consilium.applications.prescription.model.products import SUBSTITUTION_CODES, Substitution
 from consilium.applications.prescription.model.rules import form
 from consilium.applications.prescription.model.rules.form import Rules
-from consilium.formats import Document, Found, Member, read_resource, strict, values
+from consilium.formats import Document, LocatedResource, Member, read_resource, strict, values
 from consilium.ledger.api import Refused
 
 MULTIPLE_PRESCRIPTION_URL: Final = "https://fhir.kbv.de/StructureDefinition/KBV_EX_ERP_Multiple_Prescription"
@@ -277,7 +277,7 @@ def rules_for_document(document: Document) -> Rules:
 
 
 def _open_resource(
-    resource: Found, ignorable_paths: Collection[str], *, is_strict: bool
+    resource: LocatedResource, ignorable_paths: Collection[str], *, is_strict: bool
 ) -> AbstractContextManager[Member]:
     """Open a resource for reading.
 
@@ -289,7 +289,10 @@ def _open_resource(
 
 
 def _parse_order(
-    document: Document, resource: Found, rules: Rules, drug_table_markers: Callable[[Names], Collection[str]]
+    document: Document,
+    resource: LocatedResource,
+    rules: Rules,
+    drug_table_markers: Callable[[Names], Collection[str]],
 ) -> Order:
     is_order = _reason_not_to_dispense(member_of(resource.value, resource.kind), is_new=False) is None
     with _open_resource(resource, _HARMLESS_IN_REQUESTS, is_strict=is_order) as request:
@@ -312,7 +315,7 @@ def _parse_order(
         return Order(prescription, request["status"].word(REQUEST_STATUSES), _names(document, resource))
 
 
-def _require_living(subject: Found | None) -> None:
+def _require_living(subject: LocatedResource | None) -> None:
     if subject is None:
         return
     with read_resource(subject.value, BAD_MEMBER, ("*",)) as patient:
@@ -322,7 +325,12 @@ def _require_living(subject: Found | None) -> None:
 
 
 def _parse_prescription(
-    document: Document, resource: Found, request: Member, rules: Rules, medication: Medication, category: str
+    document: Document,
+    resource: LocatedResource,
+    request: Member,
+    rules: Rules,
+    medication: Medication,
+    category: str,
 ) -> Prescription:
     dispense_request, zone = request["dispenseRequest"], ZoneInfo(rules.zone)
     if dispense_request["initialFill"]["quantity"]:
@@ -369,7 +377,9 @@ def _parse_prescription(
     )
 
 
-def _date_written(document: Document, resource: Found, request: Member, period: Member, zone: tzinfo) -> date:
+def _date_written(
+    document: Document, resource: LocatedResource, request: Member, period: Member, zone: tzinfo
+) -> date:
     """Return the date of the prescription. If `authoredOn` is missing, report which other date was used.
 
     A Provenance can be recorded years before the signature, so `recorded` is the last resort.
@@ -556,7 +566,7 @@ def _parse_declared_substitution(substitution: Member) -> Substitution | None:
 
 
 def _parse_dispense(
-    document: Document, resource: Found, dispense_element: Member, is_reportable: bool
+    document: Document, resource: LocatedResource, dispense_element: Member, is_reportable: bool
 ) -> Dispensed:
     if is_reportable:
         report_extensions(dispense_element, ("urn:consilium:pack",))
@@ -615,7 +625,7 @@ def identifiers_of(prescription: Prescription) -> Names:
     return tuple(name for name in names if not name.startswith("MedicationRequest|"))
 
 
-def _names(document: Document, resource: Found) -> Names:
+def _names(document: Document, resource: LocatedResource) -> Names:
     """Return the names that can refer to a resource: its identifiers, its Bundle's identifiers and its id."""
     identifiers = member_of(resource.value, resource.kind)["identifier"].names()
     is_alone = resource.container is None and len(document.of(resource.kind)) == 1
@@ -626,7 +636,7 @@ def _names(document: Document, resource: Found) -> Names:
     return (*identifiers, *bundle_identifiers, *([f"{resource.kind}|{resource.id}"] if resource.id else []))
 
 
-def _referenced_names(document: Document, source: Found, reference: Member) -> Names:
+def _referenced_names(document: Document, source: LocatedResource, reference: Member) -> Names:
     """Return the names of the resource that a Reference points to."""
     target, identifiers = document.follow(reference.value, source), reference["identifier"].names()
     if target is not None:
@@ -640,7 +650,7 @@ def _referenced_names(document: Document, source: Found, reference: Member) -> N
     )
 
 
-def _party_identifiers(document: Document, source: Found, reference: Member) -> Names:
+def _party_identifiers(document: Document, source: LocatedResource, reference: Member) -> Names:
     """Return the identifiers of a person or institution. A resource id is a last resort, as it varies by document."""
     target = document.follow(reference.value, source)
     target_identifiers = () if target is None else member_of(target.value, target.kind)["identifier"].names()
@@ -658,7 +668,7 @@ def _id_of(reference: str) -> str:
 # --- markers that select the rules ------------------------------------------------------------------------------------
 
 
-def _related_resources(document: Document, request: Found) -> Iterator[Any]:
+def _related_resources(document: Document, request: LocatedResource) -> Iterator[Any]:
     """Yield the resources that determine which rules apply: the request, its medication, coverage and Composition."""
     yield {name: value for name, value in request.value.items() if name != "contained"}
     references = [request.value.get("medicationReference"), *_as_list(request.value.get("insurance"))]

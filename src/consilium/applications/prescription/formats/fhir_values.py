@@ -8,7 +8,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from consilium.applications.prescription.errors import BAD_DOCUMENT, BAD_MEMBER
-from consilium.formats import Document, Found, Member, strict
+from consilium.formats import Document, LocatedResource, Member, strict
 
 DAYS_MAX: Final = 100_000
 EXCLUDED_TYPES: Final = frozenset(
@@ -68,7 +68,7 @@ def report_extensions(element: Member, known_names: Collection[str]) -> None:
             strict.skipped(f"{element.path}.extension ({url})")
 
 
-def extract_resource(document: Document, resource: Found) -> bytes:
+def extract_resource(document: Document, resource: LocatedResource) -> bytes:
     """Return a resource and everything that it refers to.
 
     If it is the only one of its type, return the document byte for byte so that signatures over it stay valid.

@@ -13,7 +13,7 @@ from consilium.applications.prescription.errors import BAD_MEMBER
 from consilium.applications.prescription.formats.fhir_values import member_of, report_extensions
 from consilium.applications.prescription.model.amounts import format_quantity
 from consilium.applications.prescription.model.document import NAMES_MAX, WORD_CHARS_MAX, Names
-from consilium.formats import Document, Found, Member, read_resource
+from consilium.formats import Document, LocatedResource, Member, read_resource
 
 NO_PRODUCTS: Final = "https://fhir.kbv.de/CodeSystem/KBV_CS_ERP_Medication_Type|"
 """The system of codes that mark a free-text, ingredient or compounded prescription and are not product numbers."""
@@ -50,7 +50,7 @@ class Medication:
 
 
 def read_medication(
-    document: Document, source_resource: Found, resource: Member, *, is_strict: bool
+    document: Document, source_resource: LocatedResource, resource: Member, *, is_strict: bool
 ) -> Medication:
     """Read the medication that a resource names. With `is_strict`, the unread elements of a referenced Medication are
     reported.
@@ -77,7 +77,7 @@ def read_medication(
 
 
 def _build_medication(
-    concept: Member, reference: Member, medication: Member, document: Document, source: Found
+    concept: Member, reference: Member, medication: Member, document: Document, source: LocatedResource
 ) -> Medication:
     codes = tuple(code for code in concept["coding"].names() if not code.startswith(NO_PRODUCTS))
     title = _label(concept) or reference["display"].text()
@@ -99,7 +99,7 @@ def _build_medication(
     return Medication(short_name, "; ".join(filter(None, (name, *pack_details))), codes[:NAMES_MAX])
 
 
-def _format_ingredient(ingredient: Member, document: Document, source: Found) -> str:
+def _format_ingredient(ingredient: Member, document: Document, source: LocatedResource) -> str:
     reference, concept = ingredient["itemReference"], ingredient["itemCodeableConcept"]
     if (target := document.follow(reference.value, source)) is not None:
         concept = member_of(target.value, target.kind)["code"]

@@ -25,7 +25,7 @@ in a large pharmacy.
 """
 
 
-class Kept(msgspec.Struct, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
+class SavedSlip(msgspec.Struct, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     """The saved form of a slip. `number` is how many operations the slip had when it was last seen."""
 
     code: Annotated[str, msgspec.Meta(max_length=slips.CODE_TEXT_CHARS_MAX)]
@@ -51,7 +51,7 @@ class Saved(NamedTuple):
     """A saved slip with its local name, and the time of its last change in Unix seconds."""
 
     name: str
-    stored_slip: Kept
+    stored_slip: SavedSlip
     changed_s: float
 
 
@@ -70,7 +70,7 @@ class SlipFiles:
         path = self._path_of(slip)
         return read_saved(path) if path.exists() else None
 
-    def put(self, slip: View, stored_slip: Kept, patient: bytes | None = None) -> str:
+    def put(self, slip: View, stored_slip: SavedSlip, patient: bytes | None = None) -> str:
         """Save a slip, and return its local name."""
         path = self._path_of(slip)
         private_folder(self._path)
@@ -86,7 +86,7 @@ class SlipFiles:
         """Delete a saved slip."""
         self._path_of(slip).unlink()
 
-    def starting_with(self, name_prefix: str) -> list[tuple[str, Kept]]:
+    def starting_with(self, name_prefix: str) -> list[tuple[str, SavedSlip]]:
         """Return the slips whose local names start with `name_prefix`."""
         paths = sorted(self._path.glob(f"{name_prefix}*{SUFFIX}"))[:SLIPS_MAX]
         named_slips = [(path.stem, read_saved(path).stored_slip) for path in paths]
@@ -95,15 +95,15 @@ class SlipFiles:
         )
         return named_slips
 
-    def all_slips(self) -> list[tuple[str, Kept]]:
+    def all_slips(self) -> list[tuple[str, SavedSlip]]:
         """Return every saved slip, sorted by local name."""
         return self.starting_with("")
 
-    def held_by(self, pharmacy: str) -> list[Kept]:
+    def held_by(self, pharmacy: str) -> list[SavedSlip]:
         """Return the slips that a pharmacy has claimed."""
         return [stored_slip for _, stored_slip in self.all_slips() if stored_slip.holder == pharmacy]
 
-    def filled_for(self, patient: str) -> list[Kept]:
+    def filled_for(self, patient: str) -> list[SavedSlip]:
         """Return all slips that have a refill date. `patient` is ignored, because a folder has no index of patients."""
         return [
             stored_slip
@@ -134,7 +134,7 @@ def local_names(slip: View) -> list[str]:
 def read_saved(path: Path) -> Saved:
     """Read a slip's file. Raises Refused `cli.bad_value` or `config.*`."""
     try:
-        stored_slip = msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=Kept)
+        stored_slip = msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=SavedSlip)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
     return Saved(path.stem, stored_slip, path.stat().st_mtime)

@@ -22,7 +22,7 @@ from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.database import restrictions
 from consilium.applications.prescription.database.tables import SlipTables
-from consilium.applications.prescription.formats.slip_files import Kept
+from consilium.applications.prescription.formats.slip_files import SavedSlip
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.routes.ordering import Id
 from consilium.applications.prescription.routes.shared import (
@@ -145,7 +145,7 @@ async def follow(context: JobContext) -> None:
     )
 
 
-async def _record_end(context: JobContext, saved_slip: Kept) -> None:
+async def _record_end(context: JobContext, saved_slip: SavedSlip) -> None:
     status = await client.look(context.session, saved_slip.slip())
     if status.state.state not in ("cancelled", "replaced", "filled"):
         return

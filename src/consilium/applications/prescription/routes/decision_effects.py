@@ -14,7 +14,7 @@ from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.database import restrictions
 from consilium.applications.prescription.database.restrictions import Action, Restriction
-from consilium.applications.prescription.formats.slip_files import Kept
+from consilium.applications.prescription.formats.slip_files import SavedSlip
 from consilium.applications.prescription.routes import cancellations, confirmations, death_holds
 from consilium.applications.prescription.routes.shared import exclusive, is_open, saved_slips_of, store_of
 from consilium.applications.prescription.workflows import chart_entries
@@ -36,7 +36,7 @@ NOTICE_EFFECTS: Final[dict[str, tuple[members.Kind, Action]]] = {
 """Maps the kind of another member's notice to the kind of its inbox item, and to what happens to the prescription."""
 
 
-async def open_slips(context: JobContext, patient: bytes) -> dict[str, Kept]:
+async def open_slips(context: JobContext, patient: bytes) -> dict[str, SavedSlip]:
     """Return the patient's prescriptions that this institution issued and last saw valid, by their order ids."""
     return {
         chart_entries.order_id(saved_slip.slip()): saved_slip
@@ -45,7 +45,7 @@ async def open_slips(context: JobContext, patient: bytes) -> dict[str, Kept]:
     }
 
 
-def is_for(saved_slip: Kept, names: Collection[str], codes: Collection[str] = ()) -> bool:
+def is_for(saved_slip: SavedSlip, names: Collection[str], codes: Collection[str] = ()) -> bool:
     """Return whether a prescription has one of the codes, or the substance and form of one of the names."""
     summary = saved_slip.seen
     if summary and not set(codes).isdisjoint(summary.products):
@@ -229,7 +229,7 @@ def _named_ids(notice: members.Notice) -> set[str]:
     return {f"{chart_entries.ID_PREFIX}{order_id.hex()}" for order_id in notice.records}
 
 
-async def _affected_slips(context: JobContext, notice: members.Notice) -> dict[tuple[bytes, str], Kept]:
+async def _affected_slips(context: JobContext, notice: members.Notice) -> dict[tuple[bytes, str], SavedSlip]:
     """Return the prescriptions that a notice names, and the earlier ones for that medicine that its sender cannot see.
 
     Only a reader of a prescription's chart entry knows its order id, so no other member can suspend it. The
@@ -257,7 +257,7 @@ async def _affected_slips(context: JobContext, notice: members.Notice) -> dict[t
     }
 
 
-async def _was_signed_by(context: JobContext, saved_slip: Kept, time_ms: int) -> bool:
+async def _was_signed_by(context: JobContext, saved_slip: SavedSlip, time_ms: int) -> bool:
     try:
         text = (await client.show(context.session, saved_slip.slip())).text
     except Refused as refusal:

@@ -13,7 +13,7 @@ from consilium.appkit import Context
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.formats import renewals
-from consilium.applications.prescription.formats.slip_files import Kept
+from consilium.applications.prescription.formats.slip_files import SavedSlip
 from consilium.applications.prescription.model.document import Prescription, Text
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.routes import cancellations
@@ -108,7 +108,9 @@ async def note_other_dosages(context: Context, patient: bytes, new_text: Text) -
             return
 
 
-def _open_slips_like(prescription: Prescription, saved_slips: Sequence[Kept], time_ms: int) -> list[View]:
+def _open_slips_like(
+    prescription: Prescription, saved_slips: Sequence[SavedSlip], time_ms: int
+) -> list[View]:
     """Return the slips for the same medication that were valid when this institution last saw them."""
     return [
         saved_slip.slip()

@@ -16,7 +16,7 @@ from consilium.applications.prescription.database import restrictions
 from consilium.applications.prescription.database.restrictions import Action, Restriction
 from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.formats import fhir
-from consilium.applications.prescription.formats.slip_files import Kept
+from consilium.applications.prescription.formats.slip_files import SavedSlip
 from consilium.applications.prescription.routes import decision_effects
 from consilium.applications.prescription.routes.shared import is_open, store_of
 from consilium.applications.prescription.workflows import chart_entries, fhir_export
@@ -146,7 +146,9 @@ def _action_for(order: dict[str, Any], outdated: dict[str, Any]) -> Action | Non
     return "pause" if order.get("status") == "on-hold" and not is_own_hold else None
 
 
-async def _is_order_of(context: JobContext, order: dict[str, Any], order_id: str, saved_slip: Kept) -> bool:
+async def _is_order_of(
+    context: JobContext, order: dict[str, Any], order_id: str, saved_slip: SavedSlip
+) -> bool:
     """Return whether a record is a prescription's chart entry, or the EHR's order from which it was drafted."""
     if order_ids := chart_entries.order_ids(order):
         return order_id in order_ids

@@ -12,7 +12,7 @@ from consilium.applications.prescription import contract
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.errors import RESTRICTED
-from consilium.applications.prescription.formats.slip_files import Kept
+from consilium.applications.prescription.formats.slip_files import SavedSlip
 from consilium.applications.prescription.model.document import Prescription, account_of
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.workflows.slip_store import SCHEMA_MODULE
@@ -49,7 +49,7 @@ def exclusive(context: JobContext, slip: View) -> AbstractAsyncContextManager[No
     return context.database.exclusive(f"prescription-{lock_number}", LOCK_TIMEOUT_S)
 
 
-async def saved_slips_of(context: JobContext, patient: bytes) -> list[Kept]:
+async def saved_slips_of(context: JobContext, patient: bytes) -> list[SavedSlip]:
     """Return the patient's slips that this institution has saved, as their issuer or as a pharmacy."""
     rows = await LazyStore(context.database, SCHEMA_MODULE).run(
         lambda transaction: SlipTables(transaction).of_patient(patient)
@@ -57,7 +57,7 @@ async def saved_slips_of(context: JobContext, patient: bytes) -> list[Kept]:
     return [saved_slip for _, saved_slip in rows]
 
 
-async def merged_slips_of(context: Context, patient: bytes) -> list[Kept]:
+async def merged_slips_of(context: Context, patient: bytes) -> list[SavedSlip]:
     """Return the saved slips of an account and of the accounts that staff have merged with it."""
     accounts = (await context.person(patient)).merged
     return [saved_slip for account in accounts for saved_slip in await saved_slips_of(context, account)]
@@ -126,7 +126,7 @@ async def file_in_chart(context: Context, resources: Sequence[Mapping[str, Any]]
         )
 
 
-def is_open(context: JobContext, saved_slip: Kept) -> bool:
+def is_open(context: JobContext, saved_slip: SavedSlip) -> bool:
     """Return whether this institution issued a prescription, and last saw it valid."""
     return (
         (summary := saved_slip.seen) is not None

@@ -43,7 +43,7 @@ from consilium.applications.prescription.workflows.pharmacy_orders import Pharma
 from consilium.ledger.api import Refused
 
 if TYPE_CHECKING:
-    from consilium.applications.prescription.formats.slip_files import Kept
+    from consilium.applications.prescription.formats.slip_files import SavedSlip
     from consilium.database import Database
 
 HELD_MAX: Final = 200
@@ -54,7 +54,7 @@ PackCode = Annotated[str, msgspec.Meta(max_length=PACK_CODE_CHARS_MAX)]
 Code = Annotated[str, msgspec.Meta(max_length=slips.CODE_TEXT_CHARS_MAX)]
 
 
-class Look(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class SlipRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request that identifies a prescription. `slip` is its code or scanned link."""
 
     slip: Code
@@ -166,7 +166,7 @@ class HeldPage(msgspec.Struct, frozen=True):
     next: str | None
 
 
-async def look(desk: Desk, request: Look) -> Shown:
+async def look(desk: Desk, request: SlipRequest) -> Shown:
     """Show a prescription and what can be dispensed from it."""
     return await _portal_view(desk, await _dispensing_point(desk), slips.read(request.slip))
 
@@ -216,7 +216,7 @@ async def reverse(desk: Desk, request: On) -> Shown:
     return await _portal_view(desk, dispensing_point, slip)
 
 
-async def ready(desk: Desk, request: Look) -> Shown:
+async def ready(desk: Desk, request: SlipRequest) -> Shown:
     """Tell the patient that a prescription can be collected, and claim it first if necessary."""
     dispensing_point, slip = await _dispensing_point(desk), slips.read(request.slip)
     status = await require_readable(desk, await _status(dispensing_point, slip))
@@ -229,7 +229,7 @@ async def ready(desk: Desk, request: Look) -> Shown:
     return await _portal_view(desk, dispensing_point, slip)
 
 
-async def release(desk: Desk, request: Return | Look) -> Shown:
+async def release(desk: Desk, request: Return | SlipRequest) -> Shown:
     """Return a prescription to the patient, so that any pharmacy can dispense it."""
     dispensing_point, slip = await _dispensing_point(desk), slips.read(request.slip)
     status = await require_readable(desk, await _status(dispensing_point, slip))
@@ -281,7 +281,7 @@ async def _update_orders(desk: Desk) -> None:
 
 
 async def _visible_prescriptions(
-    desk: Desk, dispensing_point: DispensingPoint, claimed_slips: list[Kept]
+    desk: Desk, dispensing_point: DispensingPoint, claimed_slips: list[SavedSlip]
 ) -> list[Waiting]:
     """Return the claimed slips that the user may see, sorted by patient name, and log the reads."""
     accounts = await dispensing_point.slips.accounts_of(claimed_slips)
@@ -308,11 +308,11 @@ async def _visible_prescriptions(
 
 
 ACTS: Final[Mapping[str, Act]] = {
-    "look": Act(Look, look, "dispense"),
+    "look": Act(SlipRequest, look, "dispense"),
     "fill": Act(Filling, fill, "dispense"),
     "pack": Act(ScannedPack, pack, "dispense"),
     "reverse": Act(On, reverse, "dispense"),
-    "ready": Act(Look, ready, "dispense"),
+    "ready": Act(SlipRequest, ready, "dispense"),
     "release": Act(Return, release, "dispense"),
     "order": Act(Order, order, "dispense"),
     "held": Act(HeldQuery, held_page, "dispense"),

@@ -26,7 +26,7 @@ async def worklist(context: Context, request: Request) -> Response:
 
 async def details(context: Context, request: Request) -> Response:
     """Return a prescription with the patient's date of birth, the prescriber, the shared lists and the alerts."""
-    prescription = await staff.look(context.desk, staff.Look(request.value.token))
+    prescription = await staff.look(context.desk, staff.SlipRequest(request.value.token))
     return Response(prescription, patients=_accounts([prescription.account]))
 
 

@@ -5,7 +5,7 @@ import pytest
 from consilium.appkit import StoreLocation
 from consilium.applications.prescription.database.schema import SCHEMA as SCHEMA
 from consilium.applications.prescription.database.tables import SlipTables as SlipTables
-from consilium.applications.prescription.formats.slip_files import Kept as Kept
+from consilium.applications.prescription.formats.slip_files import SavedSlip as SavedSlip
 from consilium.applications.prescription.model.last_seen import Seen
 from tests.support.databases import store_location
 

@@ -99,7 +99,7 @@ async def test_an_order_is_prepared_dispensed_and_filed(journey, filed):
     )
 
     journey.logged_reads.clear()
-    shown = await staff.ready(journey.desk, staff.Look(item.slip))
+    shown = await staff.ready(journey.desk, staff.SlipRequest(item.slip))
     assert (shown.seen.born, shown.prescriber, shown.allergies) == ("1985-12-10", "Dr Lee", ALLERGIES)
     assert (journey.logged_reads, journey.order_states()) == ([journey.patient], [("ready", "")])
 
@@ -157,7 +157,7 @@ async def test_an_order_can_be_returned_or_withdrawn(journey):
     assert (await client.look(journey.here.clinic, slip)).state.pharmacy is None
 
     # A patient who has left the paper at the counter also sees when the medicine is ready.
-    assert (await staff.ready(journey.desk, staff.Look(slip.code))).is_ready
+    assert (await staff.ready(journey.desk, staff.SlipRequest(slip.code))).is_ready
     assert journey.order_states() == [("ready", "")]
 
 
@@ -166,7 +166,7 @@ async def test_an_order_cannot_attach_allergies_or_a_claim_to_another_prescripti
     slip, other_slip = [(await journey.prescribe()).slip for _ in range(2)]
     new_order = await journey.send(slip, ALLERGIES, patient=STRANGER, signer=STRANGER)
     (item,) = await journey.worklist()
-    assert (await staff.look(journey.desk, staff.Look(item.slip))).allergies is None
+    assert (await staff.look(journey.desk, staff.SlipRequest(item.slip))).allergies is None
     mismatched_permit = new_order.permit.replace(slip.view.code, other_slip.view.code)
     with pytest.raises(Refused, match="bad_permit"):
         journey.call("send", replace_fields(new_order, permit=mismatched_permit))

@@ -21,7 +21,7 @@ async def open_order(journey, medicine, allergies=None, **attachment):
     slip = (await journey.prescribe(medicine)).slip
     await journey.send(slip, allergies, **attachment)
     await journey.worklist()
-    return await staff.look(journey.desk, staff.Look(slip.view.code))
+    return await staff.look(journey.desk, staff.SlipRequest(slip.view.code))
 
 
 @pytest.mark.parametrize(

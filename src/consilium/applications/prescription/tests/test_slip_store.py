@@ -9,7 +9,7 @@ from consilium.appkit import StoreLocation
 from consilium.applications.prescription.client.submission import Unfinished
 from consilium.applications.prescription.database.schema import SCHEMA, SLIPS
 from consilium.applications.prescription.database.tables import SlipTables
-from consilium.applications.prescription.formats.slip_files import Kept, SlipFiles
+from consilium.applications.prescription.formats.slip_files import SavedSlip, SlipFiles
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.privacy import PRIVACY
 from consilium.applications.prescription.tests.slip_store_fixtures import (
@@ -36,7 +36,7 @@ async def test_an_institution_saves_the_view_under_the_prefix_of_the_full_code(l
     for text in (called, str(location.path / f"{called}.slip")):
         again = SlipStore(location)
         assert await again.save_summary(await again.find(text)) == called
-    assert await store.all_slips() == [(called, Kept(code=slip.view.code, number=4))]
+    assert await store.all_slips() == [(called, SavedSlip(code=slip.view.code, number=4))]
 
 
 async def test_only_its_owner_can_read_a_slips_file(tmp_path):
@@ -162,9 +162,9 @@ async def test_the_accounting_names_each_pharmacy_of_the_patients_own_prescripti
 async def test_an_earlier_folder_is_imported_with_every_name_and_outbox_entry(database):
     folder, slip = database.folder / "slips", slips.new()
     names = [
-        SlipFiles(folder).put(slip, Kept(code=slip.view.code, number=1, unfinished=b"older entry")),
+        SlipFiles(folder).put(slip, SavedSlip(code=slip.view.code, number=1, unfinished=b"older entry")),
         SlipFiles(folder).put(
-            slip.view, Kept(code=slip.view.code, number=2, seen=CLAIMED, unfinished=b"newer")
+            slip.view, SavedSlip(code=slip.view.code, number=2, seen=CLAIMED, unfinished=b"newer")
         ),
     ]
     (folder / "printout.html").write_text("the user's own file")

@@ -33,7 +33,7 @@ async def counter(database) -> AsyncIterator[tuple[Town, Desk]]:
 async def test_a_partial_fill_is_recorded_once_and_releases_the_remainder(database) -> None:
     async with counter(database) as (here, at):
         code = (await here.issue()).slip.code
-        shown = await staff.look(at, staff.Look(f"consilium:slip/{code}"))
+        shown = await staff.look(at, staff.SlipRequest(f"consilium:slip/{code}"))
         assert (shown.seen.medicine, shown.seen.ready, shown.is_whole) == ("Amoxicillin 500 mg", "60", True)
         given = await staff.fill(at, staff.Filling(code, shown.number, "20"))
         assert (given.seen.state, given.seen.left, given.is_last, given.is_held) == (
@@ -79,7 +79,7 @@ async def test_a_remote_order_is_listed_as_held_until_it_is_released(database) -
         assert (ordered.is_held, ordered.is_whole, ordered.slip) == (True, False, paper.view.code)
         (waiting,) = await staff.held(at, staff.Nothing())
         assert (waiting.slip, waiting.seen.medicine) == (paper.view.code, "Amoxicillin 500 mg")
-        released = await staff.release(at, staff.Look(waiting.slip))
+        released = await staff.release(at, staff.SlipRequest(waiting.slip))
         assert (released.is_held, await staff.held(at, staff.Nothing())) == (False, [])
 
 
@@ -88,9 +88,11 @@ async def test_staff_actions_require_accreditation_and_never_read_local_files(da
         cleaner = await network.staff(here.linden, "eve")
         code = (await here.issue()).slip.code
         with pytest.raises(Refused, match="not_accredited"):
-            await staff.look(Desk(at.session, cleaner.identity, Path("absent"), database), staff.Look(code))
+            await staff.look(
+                Desk(at.session, cleaner.identity, Path("absent"), database), staff.SlipRequest(code)
+            )
         with pytest.raises(Refused, match="bad_code"):  # never a file of this machine
-            await staff.look(at, staff.Look(str(Path(__file__))))
+            await staff.look(at, staff.SlipRequest(str(Path(__file__))))
 
 
 async def test_a_portal_draft_needs_the_doctor_signature_and_is_issued_once(database) -> None:

@@ -36,7 +36,7 @@ from consilium.applications.prescription.client.delivery import APPLICATION
 from consilium.applications.prescription.client.queries import cached_state, read_note
 from consilium.applications.prescription.client.submission import Interrupted, Keep, redeliver
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
-from consilium.applications.prescription.formats.slip_files import FOLDER, Kept
+from consilium.applications.prescription.formats.slip_files import FOLDER, SavedSlip
 from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
@@ -325,7 +325,7 @@ class DispensingPoint:
         last_entry = status.note.entries[-1] if status.note and status.note.entries else None
         if last_entry is None or (last_entry.act, last_entry.pharmacy) != ("reverse", self.session.identity):
             return
-        if owner := owner or (await self.slips.accounts_of([Kept(code=status.slip.code)]))[0]:
+        if owner := owner or (await self.slips.accounts_of([SavedSlip(code=status.slip.code)]))[0]:
             resources = await asyncio.to_thread(
                 dispense_entries.dispenses, status, self.session.identity, owner
             )

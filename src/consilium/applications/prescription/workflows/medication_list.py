@@ -16,7 +16,7 @@ from consilium.appkit import Answer, table, wall_ms
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.formats import chart, interactions
 from consilium.applications.prescription.formats.interactions import InteractionReport
-from consilium.applications.prescription.formats.slip_files import Kept
+from consilium.applications.prescription.formats.slip_files import SavedSlip
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.lost_slips import LostSlip
 from consilium.applications.prescription.workflows import chart_entries, status_text
@@ -64,7 +64,7 @@ async def of_slips(dispensing_point: DispensingPoint, doctor: bytes | None = Non
     time_ms = await dispensing_point.session.tip_ms()
     chart_ids: dict[str, str] = {}
 
-    async def refresh(local_name: str, stored_slip: Kept) -> tuple[str, Seen | None]:
+    async def refresh(local_name: str, stored_slip: SavedSlip) -> tuple[str, Seen | None]:
         if stored_slip.seen is not None and time_ms >= stored_slip.seen.until_ms + contract.RETENTION_MS:
             return local_name, _final_summary(stored_slip.seen, time_ms)  # its state can no longer change
         try:

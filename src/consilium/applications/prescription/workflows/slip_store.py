@@ -25,8 +25,8 @@ from consilium.applications.prescription.formats import display
 from consilium.applications.prescription.formats.slip_files import (
     FILE_BYTES_MAX,
     SUFFIX,
-    Kept,
     Saved,
+    SavedSlip,
     SlipFiles,
     local_names,
     read_saved,
@@ -60,7 +60,7 @@ class SlipRecords(Protocol):
     def get(self, slip: View) -> Saved | None:
         """Return a saved slip, or None."""
 
-    def put(self, slip: View, stored_slip: Kept, patient: bytes | None = None) -> str:
+    def put(self, slip: View, stored_slip: SavedSlip, patient: bytes | None = None) -> str:
         """Save a slip, and return its local name. `patient` is the patient's id on the ledger, if it is known."""
 
     def account_of(self, slip: View) -> bytes | None:
@@ -69,16 +69,16 @@ class SlipRecords(Protocol):
     def delete(self, slip: View) -> None:
         """Delete a saved slip."""
 
-    def starting_with(self, name_prefix: str) -> list[tuple[str, Kept]]:
+    def starting_with(self, name_prefix: str) -> list[tuple[str, SavedSlip]]:
         """Return the slips whose local names start with `name_prefix`, which consists of whole character groups."""
 
-    def all_slips(self) -> list[tuple[str, Kept]]:
+    def all_slips(self) -> list[tuple[str, SavedSlip]]:
         """Return every saved slip, sorted by local name."""
 
-    def held_by(self, pharmacy: str) -> list[Kept]:
+    def held_by(self, pharmacy: str) -> list[SavedSlip]:
         """Return the slips that the pharmacy with this hexadecimal id has claimed."""
 
-    def filled_for(self, patient: str) -> list[Kept]:
+    def filled_for(self, patient: str) -> list[SavedSlip]:
         """Return the slips that have a refill date and this `refills.patient_key`. The result may include other
         patients' slips.
         """
@@ -127,7 +127,7 @@ class SlipStore:
 
         return await self._run(find)
 
-    async def all_slips(self) -> list[tuple[str, Kept]]:
+    async def all_slips(self) -> list[tuple[str, SavedSlip]]:
         """Return every saved slip with its local name."""
         return await self._run(lambda records: records.all_slips())
 
@@ -144,11 +144,11 @@ class SlipStore:
         if isinstance(self._storage, LazyStore):
             await self._storage.wait_until_backed_up()
 
-    async def held_by(self, pharmacy: bytes) -> list[Kept]:
+    async def held_by(self, pharmacy: bytes) -> list[SavedSlip]:
         """Return the slips that a pharmacy had claimed when they were last seen."""
         return await self._run(lambda records: records.held_by(pharmacy.hex()))
 
-    async def accounts_of(self, stored_slips: Iterable[Kept]) -> list[bytes | None]:
+    async def accounts_of(self, stored_slips: Iterable[SavedSlip]) -> list[bytes | None]:
         """Return the id of each slip's patient, or None where it is unknown."""
         return await self._run(
             lambda records: [records.account_of(stored_slip.slip()) for stored_slip in stored_slips]
@@ -349,10 +349,10 @@ def _words(name: str) -> list[str]:
     return sorted(re.findall(r"\w+", name.casefold()))
 
 
-def _stored_or_new(records: SlipRecords, slip: View) -> Kept:
+def _stored_or_new(records: SlipRecords, slip: View) -> SavedSlip:
     """Return a slip's saved entry, or a new entry with only its view. Either has the slip's current operation count."""
     saved_slip = records.get(slip)
-    return replace(saved_slip.stored_slip if saved_slip else Kept(code=slip.view.code), number=slip.seen)
+    return replace(saved_slip.stored_slip if saved_slip else SavedSlip(code=slip.view.code), number=slip.seen)
 
 
 def _read_from_file(path: Path) -> View:

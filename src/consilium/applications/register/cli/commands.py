@@ -25,7 +25,7 @@ from consilium.appkit import (
 )
 from consilium.applications.register import client, contract
 from consilium.applications.register.cli import output, parsers
-from consilium.applications.register.client import Taken, commitments
+from consilium.applications.register.client import SubmissionResult, commitments
 from consilium.applications.register.client.queries import TrialHistory
 from consilium.applications.register.contract import Paper
 from consilium.applications.register.errors import NOT_IN_FORM, UNREAD
@@ -506,7 +506,7 @@ def _read_for_commitment(file: Path, document_type: Paper) -> bytes:
     return content
 
 
-def _version_answer(trial_id: bytes, submission: Taken, action_text: str) -> Answer:
+def _version_answer(trial_id: bytes, submission: SubmissionResult, action_text: str) -> Answer:
     answer_json = {"trial": trial_id.hex(), "version": submission.version, "is_new": submission.is_new}
     if not submission.is_new:
         return Answer(answer_json, f"known already: version {submission.version} of trial {trial_id.hex()}")

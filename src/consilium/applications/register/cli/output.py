@@ -9,7 +9,7 @@ from typing import Any, Final
 import msgspec
 
 from consilium.appkit import Answer, ExitStatus, one_line, plain_value as plain, table, when
-from consilium.applications.register.client import Taken
+from consilium.applications.register.client import SubmissionResult
 from consilium.applications.register.client.queries import TrialHistory, VersionDetails
 from consilium.applications.register.model import dates, facts
 from consilium.applications.register.model.facts import Change, Facts, OutcomeChange, Step, Timing
@@ -299,7 +299,7 @@ def _value(change: Change, value: str | int | None) -> str:
     return STATUSES.get(str(value), str(value)) if change.what == "status" else str(value)
 
 
-def format_submissions(submissions: Sequence[tuple[Registration, Taken]]) -> Answer:
+def format_submissions(submissions: Sequence[tuple[Registration, SubmissionResult]]) -> Answer:
     """Format the result for each submitted registration. The exit status is 1 if any was rejected."""
     answer_json, rows = [], []
     for registration, submission in submissions:

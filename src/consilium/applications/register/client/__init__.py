@@ -38,7 +38,7 @@ JSON: Final[MediaType] = "application/json"
 
 
 @dataclass(frozen=True, slots=True)
-class Taken:
+class SubmissionResult:
     """The result of submitting a registration or file: its trial and version.
 
     `done` is None if it was already recorded. `refusal` is set if it was rejected.
@@ -53,6 +53,9 @@ class Taken:
     def is_new(self) -> bool:
         """Whether this call recorded a new version."""
         return self.done is not None
+
+
+Taken = SubmissionResult  # Earlier releases use this name.
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +81,7 @@ class Closed:
 
 async def enter(
     session: Session, registrations: Sequence[Registration], trial: bytes | None = None
-) -> list[Taken]:
+) -> list[SubmissionResult]:
     """Register trials as their owner, accepting or rejecting each one independently.
 
     A registration that matches one of this institution's trials by registry or sponsor number becomes a new version,
@@ -92,13 +95,15 @@ async def enter(
     Returns:
         One result for each registration, in order. A rejected one has its error in `refusal`.
     """
-    submissions: list[Taken] = []
+    submissions: list[SubmissionResult] = []
     for batch in _batches(registrations):
         submissions += await _enter_batch(session, batch, trial)
     return submissions
 
 
-async def amend(session: Session, trial: bytes, paper: Paper, content: bytes, media_type: MediaType) -> Taken:
+async def amend(
+    session: Session, trial: bytes, paper: Paper, content: bytes, media_type: MediaType
+) -> SubmissionResult:
     """Publish a protocol, analysis plan, consent form or registration as a trial's next version. Idempotent.
 
     Args:
@@ -116,15 +121,15 @@ async def amend(session: Session, trial: bytes, paper: Paper, content: bytes, me
     if paper == "registration":
         return await _amend_registration(session, trial, content)
 
-    async def attempt() -> Taken:
+    async def attempt() -> SubmissionResult:
         (history,) = await look(session.rpc, [trial])
         if matching_versions := commitments.versions_of(history, content):
-            return Taken(trial, matching_versions[0])
+            return SubmissionResult(trial, matching_versions[0])
         version = history.trial.versions + 1
         operations = await _version_operations(
             VersionAllocator(session), trial, version, paper, content, media_type=media_type
         )
-        return Taken(trial, version, await submit(session, operations))
+        return SubmissionResult(trial, version, await submit(session, operations))
 
     return await CONFLICT.call(attempt, *CONFLICT_CODES)
 
@@ -267,7 +272,7 @@ def _batches(registrations: Iterable[Registration]) -> Iterator[list[Registratio
         yield batch
 
 
-async def _amend_registration(session: Session, trial_id: bytes, content: bytes) -> Taken:
+async def _amend_registration(session: Session, trial_id: bytes, content: bytes) -> SubmissionResult:
     registrations = readers.read([content])
     if len(registrations) != 1:
         raise BAD_FILE(
@@ -281,10 +286,10 @@ async def _amend_registration(session: Session, trial_id: bytes, content: bytes)
 
 async def _enter_batch(
     session: Session, batch: Sequence[Registration], trial_id: bytes | None
-) -> list[Taken]:
+) -> list[SubmissionResult]:
     """Submit registrations in one transaction, and retry them individually if it is rejected."""
 
-    async def attempt() -> list[Taken]:
+    async def attempt() -> list[SubmissionResult]:
         matcher = await matching.load_matcher(session.rpc, session.identity, batch, trial_id)
         allocator = VersionAllocator(session)
         assignments: list[VersionAssignment | Refused] = []
@@ -309,7 +314,7 @@ async def _enter_batch(
         return await (CONFLICT.call(attempt, *CONFLICT_CODES) if len(batch) == 1 else attempt())
     except RefusedByLedger as refusal:
         if len(batch) == 1:
-            return [Taken(refusal=refusal)]
+            return [SubmissionResult(refusal=refusal)]
     return [
         submission
         for trial_registration in batch
@@ -317,10 +322,12 @@ async def _enter_batch(
     ]
 
 
-def _submission_result(assignment: VersionAssignment | Refused, transaction: Committed | None) -> Taken:
+def _submission_result(
+    assignment: VersionAssignment | Refused, transaction: Committed | None
+) -> SubmissionResult:
     if isinstance(assignment, Refused):
-        return Taken(refusal=assignment)
-    return Taken(assignment.trial, assignment.version, transaction if assignment.is_new else None)
+        return SubmissionResult(refusal=assignment)
+    return SubmissionResult(assignment.trial, assignment.version, transaction if assignment.is_new else None)
 
 
 async def _entry_operations(

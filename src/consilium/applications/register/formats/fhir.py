@@ -17,7 +17,7 @@ from consilium.applications.register.formats.registry_codes import code
 from consilium.applications.register.model import partial, registration
 from consilium.applications.register.model.registration import ACTUAL, ESTIMATED, Registration
 from consilium.applications.register.model.registry_numbers import number_of, numbers_in
-from consilium.formats import Document, Found, Member, read_resource, strict
+from consilium.formats import Document, LocatedResource, Member, read_resource, strict
 
 KIND: Final = "ResearchStudy"
 NAMESPACE: Final = b"http://hl7.org/fhir"
@@ -100,7 +100,7 @@ def read(raw: bytes) -> list[Registration]:
     return [_read(document, study) for study in studies]
 
 
-def _read(document: Document, resource: Found) -> Registration:
+def _read(document: Document, resource: LocatedResource) -> Registration:
     with read_resource(resource.value, BAD_MEMBER, IGNORED_ELEMENTS) as study:
         if study["status"].word({*STATES, *PUBLICATION_STATES}) in NOT_PUBLISHED:
             raise study["status"].refuse(
@@ -120,7 +120,7 @@ def _read(document: Document, resource: Found) -> Registration:
 class _Study:
     """Converts one ResearchStudy and the resources that it refers to."""
 
-    def __init__(self, document: Document, resource: Found, study: Member) -> None:
+    def __init__(self, document: Document, resource: LocatedResource, study: Member) -> None:
         self._document = document
         self._resource = resource
         self._study = study

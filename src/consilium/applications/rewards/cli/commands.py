@@ -9,12 +9,12 @@ from typing import Annotated, cast
 
 from consilium.appkit import (
     Answer,
+    IdempotentRunner,
     Keep,
     LazyStore,
     Node,
     Once,
     Report,
-    Retyped,
     StoreLocation,
     anybody,
     argument,
@@ -343,7 +343,7 @@ async def _run_idempotently(
     """Run an operation idempotently. If an earlier run committed it but showed no result, return that run's codes."""
     location = StoreLocation.of(session, node, FOLDER)
     store = LazyStore(location, SCHEMA_MODULE, location.path) if location.is_in_node_folder else None
-    idempotency = Retyped(location.path, report.when_told, store)
+    idempotency = IdempotentRunner(location.path, report.when_told, store)
     return await idempotency.once(
         session, json.dumps(request_key), perform, issued_codes, however_late=bool(issued_codes)
     )

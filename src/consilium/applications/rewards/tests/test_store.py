@@ -2,12 +2,12 @@
 
 import msgspec
 
-from consilium.appkit.cli.idempotency_entry import Kept
+from consilium.appkit.cli.idempotency_entry import OutboxEntry
 from consilium.appkit.cli.idempotency_table import EntryRow
 from consilium.applications.rewards.database.schema import SCHEMA
 from tests.support.databases import leaked
 
-PENDING, REPORTED = Kept(b"pending", ("MEMBER-SECRET",)), Kept(b"reported", ("KEPT-SECRET",))
+PENDING, REPORTED = OutboxEntry(b"pending", ("MEMBER-SECRET",)), OutboxEntry(b"reported", ("KEPT-SECRET",))
 
 
 def test_pending_transactions_of_an_earlier_release_are_imported_and_encrypted(database):

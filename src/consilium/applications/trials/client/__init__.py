@@ -41,7 +41,7 @@ from consilium.applications.trials.contract import (
     version_2,
 )
 from consilium.applications.trials.contract.trial import Apart, Drawing, number_key
-from consilium.applications.trials.database.store import Asked, Batch, SiteLog
+from consilium.applications.trials.database.store import Batch, SavedInvitation, SiteLog
 from consilium.applications.trials.errors import BAD_BOOK, BAD_CRITERIA, ELSEWHERE
 from consilium.applications.trials.model import audit_trail
 from consilium.applications.trials.model.participant_key import ParticipantKey
@@ -894,7 +894,7 @@ async def invite(
     for start in range(0, len(invitees) or 1, recruiting.SLOTS_MAX):
         batch = invitees[start : start + recruiting.SLOTS_MAX]
         await book.save_invitation(
-            Asked(new_id(), document, await recruiting.build_invitation(session, batch), batch)
+            SavedInvitation(new_id(), document, await recruiting.build_invitation(session, batch), batch)
         )
         await recruiting.send_last(session, recruitment_notice.trial, book)
     return len(invitees)

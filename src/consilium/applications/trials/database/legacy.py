@@ -11,7 +11,7 @@ import msgspec
 
 from consilium.appkit import Config
 from consilium.applications.trials.database.tables import LogTables, log_key
-from consilium.applications.trials.database.values import FOLDER, SUFFIX, Asked, Batch, Person
+from consilium.applications.trials.database.values import FOLDER, SUFFIX, Batch, Person, SavedInvitation
 from consilium.applications.trials.model.private_data import Entry
 from consilium.database import DatabaseTransaction
 from consilium.ledger.api import Refused, codec
@@ -23,7 +23,7 @@ class _Line(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     person: Person | None = None
     entry: bytes | None = None
     batch: Batch | None = None
-    asked: Asked | None = None
+    asked: SavedInvitation | None = None
 
 
 def paths(config: Config) -> Iterable[Path]:

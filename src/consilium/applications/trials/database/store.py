@@ -20,9 +20,9 @@ from consilium.applications.trials.database.values import (
     FOLDER as FOLDER,
     NAME_CHARS_MAX as NAME_CHARS_MAX,
     SUFFIX as SUFFIX,
-    Asked as Asked,
     Batch as Batch,
     Person as Person,
+    SavedInvitation as SavedInvitation,
     default_path,
 )
 from consilium.applications.trials.errors import BAD_BOOK
@@ -65,7 +65,7 @@ class SiteLog:
         self.entry_count = 0
         self.current_entries: Final[dict[tuple[bytes, str], Entry]] = {}
         self.batches: Final[dict[int, Batch]] = {}
-        self.invitations: Final[list[Asked]] = []
+        self.invitations: Final[list[SavedInvitation]] = []
         self.participants_by_row: Final[dict[int, bytes]] = {}
         """In a snapshot of some rows, the id of each row's participant."""
         self.lacks_invitees = False
@@ -149,7 +149,7 @@ class SiteLog:
             await asyncio.to_thread(self._write, lambda tables: tables.put_batch(batch))
             self.batches[batch.number] = batch
 
-    async def save_invitation(self, invitation: Asked) -> None:
+    async def save_invitation(self, invitation: SavedInvitation) -> None:
         """Save an invitation before it is sent."""
         async with self._write_lock:
             await asyncio.to_thread(self._write, lambda tables: tables.add_invitation(invitation))

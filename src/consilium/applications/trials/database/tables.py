@@ -19,7 +19,7 @@ from consilium.applications.trials.database.schema import (
     RECIPIENTS,
     SCHEMA,
 )
-from consilium.applications.trials.database.values import FOLDER, Asked, Batch, Person
+from consilium.applications.trials.database.values import FOLDER, Batch, Person, SavedInvitation
 from consilium.applications.trials.errors import BAD_BOOK
 from consilium.applications.trials.model.private_data import Entry
 from consilium.database import Database, DatabaseTransaction, PatientRef
@@ -111,7 +111,7 @@ class LogTables:
         """Store a batch."""
         self._transaction.upsert(BATCHES, self._row(batch.number, batch))
 
-    def add_invitation(self, invitation: Asked) -> None:
+    def add_invitation(self, invitation: SavedInvitation) -> None:
         """Append an invitation, and store each recipient under their own key."""
         number = self._transaction.next_number("trials")
         self._transaction.insert(
@@ -174,12 +174,14 @@ class LogTables:
         rows = self._transaction.execute(query.order_by(ENTRIES.c.participant, ENTRIES.c.number)).all()
         return [self._transaction.unpack(row.value, Entry) for row in sorted(rows)]
 
-    def last_invitation(self) -> Asked | None:
+    def last_invitation(self) -> SavedInvitation | None:
         """Return the latest invitation without its recipients."""
         query = sa.select(INVITATIONS.c.value).where(INVITATIONS.c.log == self._log_id)
         value = self._transaction.execute(query.order_by(INVITATIONS.c.number.desc()).limit(1)).scalar()
         return (
-            None if value is None else Asked(*self._transaction.unpack(value, tuple[bytes, bytes, bytes]), [])
+            None
+            if value is None
+            else SavedInvitation(*self._transaction.unpack(value, tuple[bytes, bytes, bytes]), [])
         )
 
     def entry_count(self) -> int:
@@ -191,11 +193,11 @@ class LogTables:
         """Return the batches in order."""
         return [batch for _, batch in self._values(BATCHES, Batch)]
 
-    def invitations(self) -> list[Asked]:
+    def invitations(self) -> list[SavedInvitation]:
         """Return the invitations in order, without the recipients who have been erased."""
         return self._invitations(self._values(RECIPIENTS, tuple[int, bytes]))
 
-    def latest_invitations(self, recipients_max: int) -> tuple[list[Asked], bool]:
+    def latest_invitations(self, recipients_max: int) -> tuple[list[SavedInvitation], bool]:
         """Return the invitations of the latest recipients in order, and whether there are more recipients."""
         query = (
             RECIPIENTS.select().where(RECIPIENTS.c.log == self._log_id).order_by(RECIPIENTS.c.number.desc())
@@ -217,12 +219,12 @@ class LogTables:
         self,
         numbered_recipients: Iterable[tuple[int, tuple[int, bytes]]],
         *conditions: sa.ColumnElement[bool],
-    ) -> list[Asked]:
+    ) -> list[SavedInvitation]:
         recipients = defaultdict(list)
         for number, recipient in numbered_recipients:
             recipients[number].append(recipient)
         return [
-            Asked(*fields, [patient for _, patient in sorted(recipients[number])])
+            SavedInvitation(*fields, [patient for _, patient in sorted(recipients[number])])
             for number, fields in self._values(INVITATIONS, tuple[bytes, bytes, bytes], *conditions)
         ]
 

@@ -38,7 +38,7 @@ class Batch(msgspec.Struct, frozen=True):
     sealed: bytes
 
 
-class Asked(msgspec.Struct, frozen=True):
+class SavedInvitation(msgspec.Struct, frozen=True):
     """An invitation and its recipients, saved before it is sent so that no patient is invited twice."""
 
     invitation: bytes

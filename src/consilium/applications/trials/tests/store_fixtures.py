@@ -3,13 +3,16 @@
 import msgspec
 
 from consilium.applications.trials.database.schema import SCHEMA as SCHEMA
-from consilium.applications.trials.database.store import Asked, Batch, Person
+from consilium.applications.trials.database.store import Batch, Person, SavedInvitation
 from consilium.applications.trials.model.private_data import Entry
 from consilium.ledger.api import codec
 
 WHO, ADA, BEA = b"a participant id", b"Ada's ledger id.", b"Bea's ledger id."
 PERSON = Person(participant=WHO, name="Lovelace", of_age_ms=5)
-BATCH, ASKED = Batch(1, 1, b"sealed batch"), Asked(b"invitation", b"call", b"sealed letter", [BEA, ADA])
+BATCH, ASKED = (
+    Batch(1, 1, b"sealed batch"),
+    SavedInvitation(b"invitation", b"call", b"sealed letter", [BEA, ADA]),
+)
 
 
 def entry(number: int, of: int | None = None, reason: str = "") -> Entry:

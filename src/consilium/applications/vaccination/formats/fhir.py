@@ -19,7 +19,7 @@ from consilium.applications.vaccination.model.entry import PersonName, Vaccinati
 from consilium.applications.vaccination.model.vaccines import SYSTEMS, Code
 from consilium.formats import (
     Document,
-    Found,
+    LocatedResource,
     Member,
     encode_document as encoded,
     read_resource,
@@ -119,7 +119,7 @@ def immunization_of(vaccination: Vaccination, patient_reference: str) -> dict[st
 
 
 def _read(
-    document: Document, resource: Found, drugs: terminology.Tables | None, *, is_retracted: bool
+    document: Document, resource: LocatedResource, drugs: terminology.Tables | None, *, is_retracted: bool
 ) -> ParsedEntry:
     location = resource.place or "Immunization"
     try:
@@ -185,7 +185,7 @@ def _require_possible(immunization: Member, patient: Member, day: date) -> None:
 
 def _vaccination(
     document: Document,
-    resource: Found,
+    resource: LocatedResource,
     immunization: Member,
     patient: Member,
     drugs: terminology.Tables | None,
@@ -287,7 +287,7 @@ def _dose(protocol: Member, name: str) -> tuple[int | None, int | None]:
         raise element.refuse(str(error)) from None
 
 
-def _reference_name(document: Document, source: Found, reference: Member) -> str:
+def _reference_name(document: Document, source: LocatedResource, reference: Member) -> str:
     """Return a Reference's display text, or else its target's name."""
     target = document.follow(reference.value, source)
     target_name = "" if target is None else Member(target.value, target.kind, BAD_ENTRY)["name"].text()

@@ -14,7 +14,7 @@ from consilium.applications.vaccination.model.dose import Dose
 from consilium.applications.vaccination.routes.issue_parameters import parameters_of
 from consilium.applications.vaccination.workflows import charts, submissions
 from consilium.applications.vaccination.workflows.registry import Action, DoseRegistry
-from consilium.formats import Document, Found, encode_document, strict, terminology
+from consilium.formats import Document, LocatedResource, encode_document, strict, terminology
 from consilium.ledger.api import Refused
 
 DOSES_MAX: Final = 100
@@ -85,7 +85,7 @@ def _arguments(request: Request) -> tuple[dict[str, Any], Action, bool]:
 
 
 async def _resolve_patient(
-    registry: DoseRegistry, document: Document, immunizations: Sequence[Found]
+    registry: DoseRegistry, document: Document, immunizations: Sequence[LocatedResource]
 ) -> tuple[bytes, dict[str, Any]]:
     """Return the account and the Patient resource of the patient that all the Immunizations refer to.
 
@@ -150,7 +150,7 @@ def _submitted_dose(
 
 
 def _issue(
-    dose_result: submissions.DoseResult, resource: dict[str, Any], immunization: Found
+    dose_result: submissions.DoseResult, resource: dict[str, Any], immunization: LocatedResource
 ) -> dict[str, Any]:
     fhir_path = ".".join(filter(None, (resource["resourceType"], immunization.place)))
     if element := _ELEMENT.match(dose_result.text):

@@ -88,7 +88,7 @@ extra round trip.
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class DecidedRequest:
     """An access request with the ledger's decision.
 
     The `ephemeral` key decrypts the custodians' responses. It is only ever stored encrypted to the reader's wallet
@@ -110,6 +110,9 @@ class Asked:
     def allowed(self) -> bool:
         """Whether every verdict allows access."""
         return all(verdict.allow for verdict in self.decision.verdicts)
+
+
+Asked = DecidedRequest  # Earlier releases use this name.
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,7 +211,7 @@ class _LedgerCache:
         """Drop the cached keys, whose commitments a re-sharing may have changed."""
         self._keys.clear()
 
-    async def allowed(self, access_request: Asked) -> dict[bytes, records.Record | None]:
+    async def allowed(self, access_request: DecidedRequest) -> dict[bytes, records.Record | None]:
         """Return all records that the decision allows: those it lists, and the visible records of allowed
         compartments.
         """
@@ -233,7 +236,7 @@ class _LedgerCache:
             self._allowed_ids = list(dict.fromkeys(record_ids))
         return await self.entries(self._allowed_ids)
 
-    async def prepare(self, access_request: Asked) -> None:
+    async def prepare(self, access_request: DecidedRequest) -> None:
         """Prefetch the entries and keys needed to decrypt the decision's records. Raises like `key`."""
         for record in (await self.allowed(access_request)).values():
             if record is not None:
@@ -263,7 +266,7 @@ async def request(
     certified: bool = True,
     application: bytes | None = None,
     automated: bool = False,
-) -> Asked:
+) -> DecidedRequest:
     """Request access to records or whole compartments for one purpose.
 
     Args:
@@ -296,10 +299,12 @@ async def request(
     )
     committed = await session.submit([operation("access.request", body)], certified=certified)
     decision = codec.decode(committed.leaf.results[0], access.Decision, RESULT_BYTES_MAX)
-    return Asked(committed.id, committed.height, decision, ephemeral_key)
+    return DecidedRequest(committed.id, committed.height, decision, ephemeral_key)
 
 
-async def fetch(session: Session, asked: Asked, *custodians: RpcClient, partial: bool = False) -> Fetched:
+async def fetch(
+    session: Session, asked: DecidedRequest, *custodians: RpcClient, partial: bool = False
+) -> Fetched:
     """Fetch and decrypt all records that a decision allows.
 
     A failing, dishonest or unresponsive custodian is ignored if enough others respond.
@@ -348,7 +353,7 @@ def withheld_refusal(found: Fetched) -> Refused:
 
 async def collect(
     session: Session,
-    asked: Asked,
+    asked: DecidedRequest,
     *custodians: RpcClient,
     envelope_bytes_max: int | None = None,
     opening: Callable[[], None] = lambda: None,
@@ -418,14 +423,14 @@ async def collect(
         ledger_cache.forget_keys()
 
 
-def _may_have_segments(access_request: Asked) -> bool:
+def _may_have_segments(access_request: DecidedRequest) -> bool:
     return any(
         verdict.allow and (verdict.records is None or len(verdict.records) >= SEGMENT_READ_RECORDS_MIN)
         for verdict in access_request.decision.verdicts
     )
 
 
-def _lists_many(access_request: Asked) -> bool:
+def _lists_many(access_request: DecidedRequest) -> bool:
     if access_request.wanted_ids is not None:
         return len(access_request.wanted_ids) >= MANY_RECORDS
     return (
@@ -435,7 +440,7 @@ def _lists_many(access_request: Asked) -> bool:
 
 
 async def _overlapped_resharing(
-    ledger_cache: _LedgerCache, access_request: Asked, withheld: Sequence[Withheld]
+    ledger_cache: _LedgerCache, access_request: DecidedRequest, withheld: Sequence[Withheld]
 ) -> bool:
     """Return whether a re-sharing during this read may explain why records are withheld."""
     suspect_failures = [failure for failure in withheld if resharing.is_symptom(failure.refusal)]
@@ -480,7 +485,7 @@ def lacks_copy(refusal: Refused, responses: Iterable[Answer | Refused]) -> bool:
     )
 
 
-def is_being_copied(asked: Asked, missing: Iterable[records.Record | None]) -> bool:
+def is_being_copied(asked: DecidedRequest, missing: Iterable[records.Record | None]) -> bool:
     """Return whether a missing record is so new that custodians may still be copying it from its author.
 
     Args:
@@ -496,7 +501,7 @@ def is_being_copied(asked: Asked, missing: Iterable[records.Record | None]) -> b
 
 async def _collect(
     ledger_cache: _LedgerCache,
-    access_request: Asked,
+    access_request: DecidedRequest,
     custodians: Sequence[RpcClient],
     responses: dict[int, Answer | Refused],
     envelope_bytes_max: int | None,
@@ -602,7 +607,7 @@ async def _collect(
 
 async def _wait(
     ledger_cache: _LedgerCache,
-    access_request: Asked,
+    access_request: DecidedRequest,
     requests: ConcurrentRequests[int, Answer | Refused],
     responses: dict[int, Answer | Refused],
     late_s: float,
@@ -632,7 +637,7 @@ async def _wait(
 
 
 async def _below_threshold(
-    ledger_cache: _LedgerCache, access_request: Asked, responses: Mapping[int, Answer | Refused]
+    ledger_cache: _LedgerCache, access_request: DecidedRequest, responses: Mapping[int, Answer | Refused]
 ) -> tuple[dict[routing.EpochId, set[int]], int]:
     """For each epoch with a record that lacks partial decryptions, return the share indexes of the custodians that have
     answered.
@@ -663,7 +668,7 @@ async def _below_threshold(
 
 
 async def _unavailable_records(
-    ledger_cache: _LedgerCache, access_request: Asked, responses: Sequence[Answer | Refused]
+    ledger_cache: _LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer | Refused]
 ) -> list[bytes]:
     """Return the ids of records that the contacted custodians lack a share or envelope for, but that others may
     release.
@@ -708,7 +713,7 @@ async def _unavailable_records(
 
 async def _unanswered_records(
     ledger_cache: _LedgerCache,
-    access_request: Asked,
+    access_request: DecidedRequest,
     responses: Sequence[tuple[RpcClient, Answer | Refused]],
     fetched_records: Fetched,
 ) -> list[Withheld]:
@@ -792,7 +797,7 @@ def _in_order(responses: Mapping[int, Answer | Refused]) -> list[Answer | Refuse
 
 
 async def _try_decrypt_early(
-    ledger_cache: _LedgerCache, access_request: Asked, responses: Sequence[Answer | Refused]
+    ledger_cache: _LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer | Refused]
 ) -> Fetched | None:
     """Return the allowed records if these responses suffice to decrypt all of them, otherwise None."""
     successful_responses = [response for response in responses if isinstance(response, Answer)]
@@ -812,7 +817,7 @@ async def _try_decrypt_early(
 
 
 async def _expected(
-    ledger_cache: _LedgerCache, access_request: Asked, responses: Sequence[Answer]
+    ledger_cache: _LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer]
 ) -> dict[bytes, records.Record | None]:
     """Return the records that must open before a read can end without waiting for the other custodians.
 
@@ -838,7 +843,7 @@ async def _expected(
 
 
 async def _decrypt_released(
-    ledger_cache: _LedgerCache, access_request: Asked, responses: Sequence[Answer | Refused]
+    ledger_cache: _LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer | Refused]
 ) -> Fetched:
     """Decrypt the released records and list the rest as withheld."""
     session = ledger_cache.session
@@ -985,7 +990,7 @@ def _basis_of(state: StateReader, bundle: tuple[bytes, bytes]) -> writing.Writte
 
 
 def _select_allowed(
-    access_request: Asked, records_by_id: Mapping[bytes, records.Record | None]
+    access_request: DecidedRequest, records_by_id: Mapping[bytes, records.Record | None]
 ) -> dict[bytes, tuple[records.Record, int]]:
     """Select the records that the decision allows, each with the index of its verdict."""
     allowed_records: dict[bytes, tuple[records.Record, int]] = {}
@@ -997,7 +1002,7 @@ def _select_allowed(
 
 
 def _in_decision_order(
-    access_request: Asked, allowed_records: Mapping[bytes, tuple[records.Record, int]]
+    access_request: DecidedRequest, allowed_records: Mapping[bytes, tuple[records.Record, int]]
 ) -> dict[bytes, tuple[records.Record, int]]:
     """Sort records by verdict, and then as it lists them, or else oldest first. A release has its segments last."""
     listed_positions = {
@@ -1019,7 +1024,7 @@ def _in_decision_order(
 
 
 def _unreleased_records(
-    access_request: Asked, responses: Sequence[Answer], refusals: Sequence[Refused]
+    access_request: DecidedRequest, responses: Sequence[Answer], refusals: Sequence[Refused]
 ) -> list[Withheld]:
     """List the allowed records that no custodian released, with the reasons given.
 
@@ -1100,7 +1105,7 @@ def _missing_partials_error(
     return Refused("sealing.too_few_partials", f"record {record_id.hex()}")
 
 
-def verdict_of(asked: Asked, identifier: bytes, record: records.Record | None) -> int | None:
+def verdict_of(asked: DecidedRequest, identifier: bytes, record: records.Record | None) -> int | None:
     """Find the verdict that allows reading a record.
 
     Args:

@@ -32,7 +32,7 @@ from consilium.ledger.errors import Refused
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class LocalAccount:
     """An account whose wallet is available locally.
 
     `kept` means that the session's institution manages it for the patient.
@@ -40,6 +40,9 @@ class Held:
 
     wallet: Wallet
     kept: bool = False
+
+
+Held = LocalAccount  # Earlier releases use this name.
 
 
 async def link(
@@ -60,7 +63,7 @@ async def link(
     Raises:
         Refused: `links.one_account`, `links.linked_already`, and as `import_records`.
     """
-    local_accounts = [Held(one), Held(other)]
+    local_accounts = [LocalAccount(one), LocalAccount(other)]
     signed_link = await sign(
         session, await propose(session, one.identity, other.identity, reason), local_accounts
     )
@@ -88,7 +91,7 @@ async def propose(session: Session, one: bytes, other: bytes, reason: str = "") 
     return document.create_link(session.chain_id, (one, other), await session.tip_ms(), reason)
 
 
-async def sign(session: Session, drawn: Link, held: Sequence[Held]) -> Link:
+async def sign(session: Session, drawn: Link, held: Sequence[LocalAccount]) -> Link:
     """Sign a link with the available wallets and return it.
 
     The session's institution also attests if it manages one of the wallets, or if no wallet is given.
@@ -120,7 +123,7 @@ async def sign(session: Session, drawn: Link, held: Sequence[Held]) -> Link:
 
 
 async def enter(
-    session: Session, drawn: Link, held: Sequence[Held], *, vaults: Sequence[RpcClient] = ()
+    session: Session, drawn: Link, held: Sequence[LocalAccount], *, vaults: Sequence[RpcClient] = ()
 ) -> list[KeptUp]:
     """Record a fully signed link in the available accounts and copy denials to them.
 
@@ -209,7 +212,7 @@ async def _require_managed(session: Session, account: bytes) -> None:
         raise Refused("links.not_managed", account.hex())
 
 
-async def _require_new(session: Session, local_accounts: Sequence[Held]) -> None:
+async def _require_new(session: Session, local_accounts: Sequence[LocalAccount]) -> None:
     """Reject accounts already linked through a third, because they would copy each other's denials endlessly."""
     neighbours = [
         {linked_account.account for linked_account in await links_of(session, local_account.wallet)}

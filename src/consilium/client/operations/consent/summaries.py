@@ -52,13 +52,16 @@ class Person:
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class ReleasedSummary:
     """A node's response to offline emergency access: the envelope and the log entry that the institution signed."""
 
     envelope: bytes
     entry: summaries.SummaryOpening
     institution_key: bytes
     signature: bytes
+
+
+Given = ReleasedSummary  # Earlier releases use this name.
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +72,7 @@ class OpenedSummary:
     """
 
     payload: bytes
-    given: Given
+    given: ReleasedSummary
 
 
 async def make_key(
@@ -223,7 +226,7 @@ async def open_offline(
     ]
     response = await open_summary(node, patient, reason, now_ms, signatures)
     log_entry = entry_from(response.entry)
-    signed_release = Given(
+    signed_release = ReleasedSummary(
         response.envelope, log_entry, bytes(response.institution_key), bytes(response.signature)
     )
     return OpenedSummary(
@@ -257,7 +260,7 @@ async def _read_state(node: RpcClient, slot: Slot[_W], *key_parts: bytes) -> _W 
     return None if raw is None else slot.decode(raw)
 
 
-async def report(session: Session, given: Given, returned_ms: int) -> Committed:
+async def report(session: Session, given: ReleasedSummary, returned_ms: int) -> Committed:
     """Report offline emergency access to the ledger from the clinicians' copy of the log entry.
 
     The node also reports it.

@@ -101,7 +101,7 @@ class Match:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class PatientMatches:
     """The result of a search by national identifier. Several matches mean duplicate accounts or a mistaken identifier.
 
     `faults` lists institutions that did not respond. An empty result is conclusive only if there are none.
@@ -109,6 +109,9 @@ class Found:
 
     matches: tuple[Match, ...]
     faults: tuple[Fault, ...]
+
+
+Found = PatientMatches  # Earlier releases use this name.
 
 
 @dataclass(frozen=True, slots=True)
@@ -268,7 +271,7 @@ def locator(institution: bytes, known: bytes) -> bytes:
 
 async def find(
     session: Session, number: OfficialNumber, members: Sequence[Member], *, partial: bool = False
-) -> Found:
+) -> PatientMatches:
     """Search institutions' directories for a national identifier. Each logs the search, and the patient can see it.
 
     Args:
@@ -298,7 +301,7 @@ async def find(
         Match(patient, tuple(dict.fromkeys(institution_ids)))
         for patient, institution_ids in institutions_by_patient.items()
     )
-    return Found(matches, tuple(faults_by_institution.values()))
+    return PatientMatches(matches, tuple(faults_by_institution.values()))
 
 
 async def register(

@@ -27,16 +27,19 @@ WAIT_S: Final = 4.0
 
 
 @dataclass(frozen=True, slots=True)
-class Called:
+class DisplayName:
     """A practitioner's display name (up to 64 characters of any script) and the institution that supplied it."""
 
     name: str
     institution: bytes
 
 
+Called = DisplayName  # Earlier releases use this name.
+
+
 async def names_of(
     session: Session, people: Iterable[bytes], patients: Sequence[bytes] = ()
-) -> dict[bytes, Called]:
+) -> dict[bytes, DisplayName]:
     """Return the display names that institutions disclose for these practitioners, omitting the rest.
 
     Args:
@@ -75,7 +78,7 @@ async def names_of(
 
 async def _names_or_empty(
     session: Session, institution: bytes, practitioner_ids: list[bytes], patients: tuple[bytes, ...]
-) -> dict[bytes, Called]:
+) -> dict[bytes, DisplayName]:
     try:
         async with asyncio.timeout(WAIT_S):
             return await _request_names(session, institution, practitioner_ids, patients)
@@ -85,7 +88,7 @@ async def _names_or_empty(
 
 async def _request_names(
     session: Session, institution: bytes, practitioner_ids: list[bytes], patients: tuple[bytes, ...]
-) -> dict[bytes, Called]:
+) -> dict[bytes, DisplayName]:
     signing_key = await request_key(session)
     request = StaffNamesRequest(
         session.identity, signing_key.public, patients, tuple(practitioner_ids), session.clock_ms
@@ -102,7 +105,7 @@ async def _request_names(
         raise Refused("staff.bad_answer", institution.hex())
     requested_ids = set(practitioner_ids)
     return {
-        staff_name.practitioner: Called(staff_name.name, institution)
+        staff_name.practitioner: DisplayName(staff_name.name, institution)
         for staff_name in response.names
         if staff_name.practitioner in requested_ids and staff_name.name
     }

@@ -39,7 +39,7 @@ expiry.
 _Hex32 = Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
 
 
-class Asked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class SessionKeyRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request to authorise a browser's key: the public key, its expiry, and its signature over `session_digest`."""
 
     key: _Hex32
@@ -79,7 +79,7 @@ class BrowserSessions:
             "login_until_ms": grant.until_ms,
         }
 
-    async def begin(self, grant: Grant, key_request: Asked) -> None:
+    async def begin(self, grant: Grant, key_request: SessionKeyRequest) -> None:
         """Authorise a browser's session key. If the user has too many keys, revoke the oldest first.
 
         Raises:

@@ -12,7 +12,7 @@ from consilium.client.crypto import boxes
 from consilium.config.loader import Config
 from consilium.database import DatabaseTransaction, read_sqlite
 from consilium.gateway.protocols.subscriptions.models import NumberedEvent, Subscription
-from consilium.gateway.protocols.subscriptions.requests import Asked
+from consilium.gateway.protocols.subscriptions.requests import SubscriptionSettings
 from consilium.gateway.protocols.subscriptions.schema import PROGRESS, QUEUED_PROPOSALS, save_subscription
 from consilium.gateway.protocols.subscriptions.store import LEDGER, enqueue, save_event
 from consilium.gateway.shared.core.subscribers import Subscriber
@@ -44,7 +44,7 @@ def _copy(transaction: DatabaseTransaction, legacy_db: sqlite3.Connection) -> No
     for subscription_id, subscriber_json, encrypted_settings, *other_fields in legacy_db.execute(
         "SELECT id, who, asked, status, error, since, told FROM subscription ORDER BY rowid"
     ):
-        settings = msgspec.json.decode(boxes.unlock(key, encrypted_settings), type=Asked)
+        settings = msgspec.json.decode(boxes.unlock(key, encrypted_settings), type=SubscriptionSettings)
         subscriber = msgspec.json.decode(subscriber_json, type=Subscriber)
         save_subscription(transaction, Subscription(subscription_id, subscriber, settings, *other_fields))
     for row in legacy_db.execute("SELECT subscription, patient, about, time_ms FROM waiting ORDER BY place"):

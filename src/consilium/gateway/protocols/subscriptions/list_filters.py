@@ -20,7 +20,7 @@ class ListFilters:
         self._lists = lists
         self._gate = gate
 
-    async def require_usable(self, requester: FhirRequester, settings: requests.Asked) -> None:
+    async def require_usable(self, requester: FhirRequester, settings: requests.SubscriptionSettings) -> None:
         """Raise Refused `gateway.*` unless each list exists and the requester may read lists of its type."""
         for list_type, list_id in requests.lists_of(settings):
             if requester.is_patient_app:

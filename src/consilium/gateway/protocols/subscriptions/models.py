@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from consilium.gateway.protocols.subscriptions.requests import Asked
+from consilium.gateway.protocols.subscriptions.requests import SubscriptionSettings
 from consilium.gateway.shared.core.subscribers import Subscriber
 
 REQUESTED, ACTIVE, ERROR, OFF = "requested", "active", "error", "off"
@@ -19,7 +19,7 @@ class Subscription(msgspec.Struct, frozen=True):
 
     id: str
     who: Subscriber
-    asked: Asked
+    asked: SubscriptionSettings
     status: str
     error: str
     since: str

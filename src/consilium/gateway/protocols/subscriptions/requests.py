@@ -64,7 +64,7 @@ _RESERVED_HEADERS: Final = frozenset(
 """Transport headers that a subscriber may not set."""
 
 
-class Asked(msgspec.Struct, frozen=True):
+class SubscriptionSettings(msgspec.Struct, frozen=True):
     """A subscription's settings.
 
     `filters` are searches such as `Observation?patient=Patient/…`; if empty, the whole topic matches. A
@@ -89,7 +89,7 @@ class Asked(msgspec.Struct, frozen=True):
     payload: str = ""
 
 
-def read(resource: Any) -> Asked:
+def read(resource: Any) -> SubscriptionSettings:
     """Parse a Subscription. Raises Refused `gateway.bad_request` with the element, or `search.*` for a filter."""
     if not isinstance(resource, Mapping) or resource.get("resourceType") != "Subscription":
         raise Refused("gateway.bad_request", "the body is not a Subscription")
@@ -97,7 +97,7 @@ def read(resource: Any) -> Asked:
     if not isinstance(channel, Mapping) or channel.get("type") not in (HOOK, WEBSOCKET):
         raise _bad_element("channel.type", f"expected {HOOK} or {WEBSOCKET}")
     is_hook = channel["type"] == HOOK
-    settings = Asked(
+    settings = SubscriptionSettings(
         topic=text(resource.get("criteria")),
         endpoint=_bounded_text(channel.get("endpoint"), "channel.endpoint", ENDPOINT_CHARS_MAX)
         if is_hook
@@ -119,7 +119,7 @@ def read(resource: Any) -> Asked:
     return settings
 
 
-def _with_topic(settings: Asked, channel: Mapping[str, Any]) -> Asked:
+def _with_topic(settings: SubscriptionSettings, channel: Mapping[str, Any]) -> SubscriptionSettings:
     if channel.get("payload", "application/fhir+json") not in ("application/fhir+json", "application/json"):
         raise _bad_element("channel.payload", "expected application/fhir+json")
     content = _extension_values(channel.get("_payload"), CONTENT) or [EMPTY]
@@ -136,7 +136,7 @@ def _with_topic(settings: Asked, channel: Mapping[str, Any]) -> Asked:
     return msgspec.structs.replace(settings, content=content[0])
 
 
-def _with_search(settings: Asked, channel: Mapping[str, Any]) -> Asked:
+def _with_search(settings: SubscriptionSettings, channel: Mapping[str, Any]) -> SubscriptionSettings:
     """Complete the settings of a plain R4 subscription. Its search `criteria` arrives in `settings.topic`."""
     criteria = settings.topic
     if not criteria.partition("?")[0].isalpha():
@@ -176,7 +176,7 @@ def _with_search(settings: Asked, channel: Mapping[str, Any]) -> Asked:
     )
 
 
-def queries(settings: Asked, base: str = "", now_ms: int = 0) -> list[Query]:
+def queries(settings: SubscriptionSettings, base: str = "", now_ms: int = 0) -> list[Query]:
     """Parse a subscription's filters as queries. Raises the same errors as `read`."""
     topic, parsed_queries = TOPICS[settings.topic], []
     for filter_text in settings.filters:
@@ -193,7 +193,7 @@ def queries(settings: Asked, base: str = "", now_ms: int = 0) -> list[Query]:
 
 
 @lru_cache(maxsize=CACHE_SIZE)
-def lists_of(settings: Asked) -> frozenset[tuple[str, str]]:
+def lists_of(settings: SubscriptionSettings) -> frozenset[tuple[str, str]]:
     """Return the type and id of each patient list in the filters. Raises the same errors as `read`.
 
     All filters must name the same lists, because membership is checked once, when the event occurs.
@@ -229,7 +229,9 @@ def missing_scopes(query: Query, requester: FhirRequester) -> list[str]:
 
 
 @lru_cache(maxsize=CACHE_SIZE)
-def patients(settings: Asked, launch_patient: bytes | None, base: str = "") -> frozenset[bytes] | None:
+def patients(
+    settings: SubscriptionSettings, launch_patient: bytes | None, base: str = ""
+) -> frozenset[bytes] | None:
     """Return the patients that a subscription covers, or None for all. `launch_patient` is the launch patient, if any.
 
     Raises:
@@ -250,7 +252,9 @@ def patients(settings: Asked, launch_patient: bytes | None, base: str = "") -> f
     return None if covers_everyone else frozenset().union(*patients_per_filter)
 
 
-def to_resource(settings: Asked, subscription_id: str, status: str, error: str) -> dict[str, Any]:
+def to_resource(
+    settings: SubscriptionSettings, subscription_id: str, status: str, error: str
+) -> dict[str, Any]:
     """Return the Subscription resource. Its headers are omitted because they may contain credentials."""
     resource: dict[str, Any] = {
         "resourceType": "Subscription",

@@ -170,7 +170,9 @@ class SubscriptionHandler:
         self._sender.changed(updated_subscription.id)
         return await fhir_response(request, _resource(updated_subscription))
 
-    async def _read(self, resource: Any, requester: FhirRequester, request: web.Request) -> requests.Asked:
+    async def _read(
+        self, resource: Any, requester: FhirRequester, request: web.Request
+    ) -> requests.SubscriptionSettings:
         """Parse and validate a Subscription. Raises Refused `gateway.*` or `search.*`."""
         settings, base = requests.read(resource), base_of(request)
         needs_reason = request.app[GATE].reasons is not None and settings.topic in CHART_TOPICS
@@ -390,7 +392,7 @@ def _as_subscriber(requester: FhirRequester, subscription: Subscription) -> Fhir
     return replace(requester, scopes=scopes)
 
 
-def _initial_status(resource: dict[str, Any], settings: requests.Asked) -> str:
+def _initial_status(resource: dict[str, Any], settings: requests.SubscriptionSettings) -> str:
     """Return a subscription's initial status. Only a topic-based webhook subscription needs a handshake first."""
     if resource.get("status") == OFF:
         return OFF

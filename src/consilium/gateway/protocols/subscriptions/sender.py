@@ -34,7 +34,7 @@ from consilium.gateway.protocols.subscriptions.models import (
     NumberedEvent,
     Subscription,
 )
-from consilium.gateway.protocols.subscriptions.requests import HOOK, Asked
+from consilium.gateway.protocols.subscriptions.requests import HOOK, SubscriptionSettings
 from consilium.gateway.protocols.subscriptions.store import Store
 from consilium.gateway.shared.core.subscribers import Subscribers
 from consilium.gateway.shared.state import schema as shared_schema
@@ -89,7 +89,7 @@ class _DeliveryState:
     """One subscription's delivery state: consecutive failures and last success."""
 
     signals: _Signals
-    settings: Asked | None = None
+    settings: SubscriptionSettings | None = None
     failures: int = 0
     sent_s: float = field(default_factory=monotonic_s)
     may_have_failed: bool = True

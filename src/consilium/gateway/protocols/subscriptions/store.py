@@ -26,7 +26,7 @@ from consilium.gateway.protocols.subscriptions.models import (
     QueuedEvent,
     Subscription,
 )
-from consilium.gateway.protocols.subscriptions.requests import Asked
+from consilium.gateway.protocols.subscriptions.requests import SubscriptionSettings
 from consilium.gateway.protocols.subscriptions.schema import (
     CONNECTIONS,
     EVENT_NUMBERS,
@@ -140,7 +140,12 @@ class Store:
             save_subscription(transaction, subscription)
 
     def change(
-        self, subscription_id: str, settings: Asked, status: str, start_cursor: str, scope: str = ""
+        self,
+        subscription_id: str,
+        settings: SubscriptionSettings,
+        status: str,
+        start_cursor: str,
+        scope: str = "",
     ) -> Subscription | None:
         """Replace a subscription's settings and scope and return it, or return None if it no longer exists."""
         with self.database.write() as transaction:

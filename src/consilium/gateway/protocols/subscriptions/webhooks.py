@@ -23,7 +23,7 @@ from yarl import URL
 
 from consilium.gateway.protocols.smart.urls import is_safe
 from consilium.gateway.protocols.subscriptions.models import Message
-from consilium.gateway.protocols.subscriptions.requests import Asked, split_header
+from consilium.gateway.protocols.subscriptions.requests import SubscriptionSettings, split_header
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.listener import LOOPBACK, is_address
 from consilium.runtime.net.outbound import DIRECT, Outbound
@@ -84,7 +84,7 @@ class WebhookClient:
         ):
             raise Refused("gateway.hook_refused", f"{host} is inside the institution's network")
 
-    async def post(self, settings: Asked, message: Message) -> str:
+    async def post(self, settings: SubscriptionSettings, message: Message) -> str:
         """Send a notification. Return an empty string on success, or else the reason for the failure."""
         try:
             self.require(settings.endpoint)

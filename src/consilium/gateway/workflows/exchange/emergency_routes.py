@@ -30,7 +30,7 @@ from consilium.gateway.shared.core.requester import FhirRequester
 from consilium.gateway.shared.state.expiring_map import ExpiringMap
 from consilium.gateway.workflows.exchange import emergency_search, reception_answers
 from consilium.gateway.workflows.exchange.emergency_charts import EmergencyCharts
-from consilium.gateway.workflows.exchange.emergency_search import Found
+from consilium.gateway.workflows.exchange.emergency_search import EmergencyMatches
 from consilium.gateway.workflows.exchange.reception_answers import Text
 from consilium.gateway.workflows.exchange.staff_access import ACCOUNT_PATTERN, StaffAccess
 from consilium.gateway.workflows.exchange.worker import ExchangeWorker
@@ -190,10 +190,12 @@ class EmergencyRoutes:
 
     async def _ask(
         self, rule: ChangeSharing | None, demographics: Demographics, clinician: bytes, licence: bytes
-    ) -> Found:
+    ) -> EmergencyMatches:
         # A Part 2 programme's question would tell the other providers that it treats her.
         if rule is None or not discovery.discovery_keys(demographics) or await self._worker.note_part2():
-            return Found([], [], False, [*set(rule.providers if rule else ()) - {self._institution.identity}])
+            return EmergencyMatches(
+                [], [], False, [*set(rule.providers if rule else ()) - {self._institution.identity}]
+            )
         await self._database.run(self._count_search, clinician)
         return await emergency_search.search(
             self._institution, self._worker, rule, demographics, clinician, licence

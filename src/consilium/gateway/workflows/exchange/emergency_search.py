@@ -22,7 +22,7 @@ from consilium.ledger.errors import Refused
 TAGS_TIMEOUT_S: Final = 8.0
 
 
-class Found(NamedTuple):
+class EmergencyMatches(NamedTuple):
     """The result of an emergency search.
 
     Attributes:
@@ -44,7 +44,7 @@ async def search(
     demographics: Demographics,
     clinician: bytes,
     licence: bytes,
-) -> Found:
+) -> EmergencyMatches:
     """Search at all providers, including the institution itself. A provider that is down delays it by seconds."""
     try:
         async with asyncio.timeout(TAGS_TIMEOUT_S):
@@ -53,7 +53,7 @@ async def search(
                 members, await worker.tag_key(members, rule), keys, is_emergency=True
             )
     except (Refused, TimeoutError):
-        return Found([], [], False, list(rule.providers))
+        return EmergencyMatches([], [], False, list(rule.providers))
 
     async def ask(member: bytes) -> EmergencyAnswer:
         encrypted = queries.encrypt_query(member, tags, Query(bytes(ID_BYTES), demographics))
@@ -67,7 +67,7 @@ async def search(
     return grouped(await ask_each(rule.providers, ask))
 
 
-def grouped(answers: Mapping[bytes, EmergencyAnswer | Refused]) -> Found:
+def grouped(answers: Mapping[bytes, EmergencyAnswer | Refused]) -> EmergencyMatches:
     """Join the certain answers into one person. If a veto separates any two of them, all become doubtful."""
 
     def graded(grade: str) -> list[Candidate]:
@@ -84,10 +84,10 @@ def grouped(answers: Mapping[bytes, EmergencyAnswer | Refused]) -> Found:
     )
     unanswered = [member for member, answer in answers.items() if isinstance(answer, Refused)]
     if not all(candidate.accounts for candidate in certain):
-        return Found([], [], True, unanswered)
+        return EmergencyMatches([], [], True, unanswered)
     if _has_veto(certain):
-        return Found([], [*certain, *doubtful], False, unanswered)
-    return Found(certain, doubtful, False, unanswered)
+        return EmergencyMatches([], [*certain, *doubtful], False, unanswered)
+    return EmergencyMatches(certain, doubtful, False, unanswered)
 
 
 def _has_veto(candidates: Collection[Candidate]) -> bool:

@@ -38,7 +38,7 @@ from consilium.gateway.workflows.inbox import ranking, receipts
 from consilium.gateway.workflows.inbox.delivery import order_name_of
 from consilium.gateway.workflows.inbox.views import (
     ItemView,
-    Named,
+    NamedParty,
     Rank,
     item_view,
     position_of_view,
@@ -83,7 +83,7 @@ class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             raise ValueError("`rank`, `kind` and `search` need `order=danger`")
 
 
-class Seen(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class SeenVersion(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The version of the item that the reader has seen."""
 
     version: int
@@ -226,7 +226,7 @@ class InboxRoutes:
 
     async def _acknowledge(self, request: web.Request) -> web.Response:
         requester = await person(request, self._tokens)
-        seen, row = await read_value(request, Seen), await self._require(request, requester)
+        seen, row = await read_value(request, SeenVersion), await self._require(request, requester)
         if not row.item.review_item:
             request_facts.report(patients=[row.item.patient], records=[part.record for part in row.parts])
         if (row.item.is_responsible and hides_serious_result(row.item, row.parts)) or not all(
@@ -360,7 +360,7 @@ class InboxRoutes:
                 accounts = (await self._visibility.held_content(held_items[view.review_item])).accounts
                 candidates |= accounts
                 if view.kind == "held-result" and len(accounts) == 1:
-                    views[index] = msgspec.structs.replace(view, patient=Named(min(accounts).hex(), ""))
+                    views[index] = msgspec.structs.replace(view, patient=NamedParty(min(accounts).hex(), ""))
         patients = sorted({bytes.fromhex(view.patient.id) for view in views} - {b""})
         request_facts.report_access(source=source, read=sorted({*patients, *candidates}))
         if not patients:
@@ -377,7 +377,7 @@ class InboxRoutes:
         return [
             msgspec.structs.replace(
                 view,
-                patient=Named(view.patient.id, names.get(view.patient.id) or view.patient.name),
+                patient=NamedParty(view.patient.id, names.get(view.patient.id) or view.patient.name),
                 birth_date=birth_dates.get(view.patient.id, ""),
                 death=stages.get(bytes.fromhex(view.patient.id)),
             )

@@ -31,7 +31,7 @@ from consilium.gateway.shared.core.requester import FhirRequester
 from consilium.gateway.workflows.inbox import link_search
 from consilium.gateway.workflows.inbox.access_warnings import AccessWarnings
 from consilium.gateway.workflows.inbox.routes import is_clinician
-from consilium.gateway.workflows.inbox.views import Named
+from consilium.gateway.workflows.inbox.views import NamedParty
 from consilium.gateway.workflows.inbox.visibility import roles_allow
 from consilium.gateway.workflows.staff.routes import ROOT, People, person
 from consilium.ledger.errors import Refused
@@ -168,7 +168,7 @@ class TeamRoutes:
                 {
                     "reason": follower.reason,
                     "since_ms": follower.since_ms,
-                    "clinician": Named(follower.clinician.hex(), names.get(follower.clinician, ""))
+                    "clinician": NamedParty(follower.clinician.hex(), names.get(follower.clinician, ""))
                     if follower.clinician
                     else None,
                     "team": follower.team,
@@ -197,7 +197,7 @@ class TeamRoutes:
                 {
                     "id": team_id,
                     "name": team.name,
-                    "members": [Named(member.hex(), names.get(member, "")) for member in team.members],
+                    "members": [NamedParty(member.hex(), names.get(member, "")) for member in team.members],
                 }
                 for team_id, team in sorted(teams.items())
             ],

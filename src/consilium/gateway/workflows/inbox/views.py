@@ -56,7 +56,7 @@ class Member(msgspec.Struct, frozen=True):
     version: int
 
 
-class Named(msgspec.Struct, frozen=True):
+class NamedParty(msgspec.Struct, frozen=True):
     """A patient, a staff member, a team or an institution. The name is empty if it is unknown."""
 
     id: str
@@ -68,16 +68,16 @@ class ItemView(msgspec.Struct, frozen=True, kw_only=True):
 
     id: str
     kind: str
-    patient: Named
+    patient: NamedParty
     parts: list[PartView]
     is_critical: bool
     is_responsible: bool
     changed_ms: int
     version: int = 0
-    source: Named | None = None
-    clinician: Named | None = None
-    team: Named | None = None
-    acknowledged_by: Named | None = None
+    source: NamedParty | None = None
+    clinician: NamedParty | None = None
+    team: NamedParty | None = None
+    acknowledged_by: NamedParty | None = None
     acknowledged_ms: int | None = None
     application: str = ""
     link: str = ""
@@ -98,14 +98,14 @@ def item_view(
 ) -> ItemView:
     """Describe an item with the parts that the reader may see. `names` has those of staff and institutions."""
 
-    def named(ledger_id: bytes) -> Named | None:
-        return Named(ledger_id.hex(), names.get(ledger_id, "")) if ledger_id else None
+    def named(ledger_id: bytes) -> NamedParty | None:
+        return NamedParty(ledger_id.hex(), names.get(ledger_id, "")) if ledger_id else None
 
     is_corrected = item.kind == "result" and any(part.change == "corrected" for part in parts)
     return ItemView(
         id=item_id.hex(),
         kind="corrected-result" if is_corrected else item.kind,
-        patient=Named("" if item.review_item else item.patient.hex(), item.patient_name),
+        patient=NamedParty("" if item.review_item else item.patient.hex(), item.patient_name),
         parts=[
             PartView(
                 part.title,
@@ -131,7 +131,7 @@ def item_view(
         version=item.version,
         source=named(item.source),
         clinician=named(item.clinician),
-        team=Named(item.team, team_name) if item.is_with_team or not item.clinician else None,
+        team=NamedParty(item.team, team_name) if item.is_with_team or not item.clinician else None,
         acknowledged_by=named(item.acknowledgement.person) if item.acknowledgement else None,
         acknowledged_ms=item.acknowledgement.time_ms if item.acknowledgement else None,
         link=f"#/queue/{item.review_item}" if item.review_item else item.link,
@@ -156,7 +156,7 @@ def work_view(application: str, kind: str, work: PendingWork) -> ItemView:
     return ItemView(
         id=f"{application}-{work.id}",
         kind=kind,
-        patient=Named(work.patient.hex(), ""),
+        patient=NamedParty(work.patient.hex(), ""),
         parts=[PartView(work.title, "", "", "", "", work.time_ms, 0, work.is_critical, "")],
         is_critical=work.is_critical,
         is_responsible=True,

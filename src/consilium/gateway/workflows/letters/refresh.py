@@ -59,7 +59,7 @@ KEPT_MS: Final = 400 * DAY_MS
 NAME_CHARS_MAX: Final = 200
 
 
-class _Look(NamedTuple):
+class _LetterSnapshot(NamedTuple):
     """A letter as it was read.
 
     Attributes:
@@ -117,7 +117,7 @@ class Refresher:
             return history, None
         return history, None if DELETED in parts(mapping(record.resource.get("meta")).get("tag")) else record
 
-    async def _look(self, letter: AddressedLetter) -> _Look:
+    async def _look(self, letter: AddressedLetter) -> _LetterSnapshot:
         history, record = await self._newest(letter.patient, letter.letter)
         copy_line = await self._valid_copy(letter, history, record)
         look = await self._look_at_access(letter, history, record, copy_line)
@@ -135,7 +135,7 @@ class Refresher:
         history: Sequence[RecordLine],
         record: OwnRecord | None,
         copy_line: RecordLine | None,
-    ) -> _Look:
+    ) -> _LetterSnapshot:
         session, patient = self._session, letter.patient
         if record is not None and letter.addressee == UNKNOWN_ADDRESSEE:
             return await self._look_without_addressee(letter, history[-1], record, copy_line is not None)
@@ -145,7 +145,7 @@ class Refresher:
                 letter, state="ended", offer=None, releases=tuple(granted.used_ids), readable_ids=()
             )
             is_gone = record is None and not granted.active_ids
-            return _Look(replace(ended, addressee_name=""), b"" if is_gone else b"ended")
+            return _LetterSnapshot(replace(ended, addressee_name=""), b"" if is_gone else b"ended")
         line, resource = history[-1], record.resource
         scope = await access.peer_scope(self._services, letter.member, letter.addressee, patient)
         lines, names = await releases.parts_of(
@@ -193,12 +193,14 @@ class Refresher:
             and offer.consent_ids[0] in granted.used_ids,
         )
         title, author = copies.title_of(resource), await self._author(resource)
-        look = _Look(letter, _version_of(lines), title, author, bool(sensitive_ids), withholdings.unread_ms)
+        look = _LetterSnapshot(
+            letter, _version_of(lines), title, author, bool(sensitive_ids), withholdings.unread_ms
+        )
         return look._replace(is_corrected=is_corrected)
 
     async def _look_without_addressee(
         self, letter: AddressedLetter, line: RecordLine, record: OwnRecord, has_copy: bool
-    ) -> _Look:
+    ) -> _LetterSnapshot:
         """Look at a letter for the addressees whom the gateway cannot find. Only a copy can help them."""
         session, resource = self._session, record.resource
         links = addressees_of(resource)
@@ -210,7 +212,7 @@ class Refresher:
         )
         is_sensitive = not access.compartments_of(lines).issubset(general_ids)
         if not is_sensitive and not letter.copies:
-            return _Look(letter)
+            return _LetterSnapshot(letter)
         is_awaited = is_sensitive and bool(unknown_links) and await self._is_current(letter, record)
         other_rows = [  # An operator may have mapped an addressee since the letter arrived.
             AddressedLetter(
@@ -228,7 +230,7 @@ class Refresher:
             has_copy=has_copy,
         )
         title, author = copies.title_of(resource), await self._author(resource)
-        return _Look(letter, _version_of(lines), title, author, is_sensitive, other_rows=other_rows)
+        return _LetterSnapshot(letter, _version_of(lines), title, author, is_sensitive, other_rows=other_rows)
 
     async def _author(self, resource: Mapping[str, Any]) -> bytes:
         """Return the ledger id of the staff member who has signed or written a letter, or nothing."""
@@ -327,7 +329,7 @@ class Refresher:
         requester = FhirRequester(self._session, is_service=True, automated=True, patient=letter.patient)
         await self._services.writer.write(requester, [request], "")
 
-    def _store(self, look: _Look) -> bool:
+    def _store(self, look: _LetterSnapshot) -> bool:
         """Store a look with all its effects, and return whether the patient has a new letter to decide about."""
         now_ms, letter = self._session.clock_ms, look.letter
         with self._database.write() as transaction:
@@ -383,7 +385,7 @@ def _state(scope: Scope, compartments: set[bytes], is_released: bool, has_readab
     return "blocked" if is_released or compartments & scope.blocked else "withheld"
 
 
-def _tell_sender(transaction: DatabaseTransaction, look: _Look, now_ms: int) -> bool:
+def _tell_sender(transaction: DatabaseTransaction, look: _LetterSnapshot, now_ms: int) -> bool:
     """Open an item once for each version that is withheld, close it after a remedy, and return whether it opened."""
     letter = look.letter
     name = f"withheld {letter.letter.hex()} from {letter.addressee.hex()}"

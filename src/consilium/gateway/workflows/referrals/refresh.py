@@ -64,7 +64,7 @@ KEPT_MS: Final = 400 * DAY_MS
 """How long after its last step a referral stays in the worklists."""
 
 
-class _Look(NamedTuple):
+class _ReferralSnapshot(NamedTuple):
     """A referral as it was read. `shareable` are its own records that the other party may read."""
 
     referral: Referral
@@ -115,7 +115,7 @@ class Refresher:
 
     # --- reading ---
 
-    async def _look(self, referral: Referral) -> _Look:
+    async def _look(self, referral: Referral) -> _ReferralSnapshot:
         """Read the sender's records and then the recipient's, because only a request that names both joins them."""
         own_id, patient = self._session.identity, referral.patient
         sender, recipient = (own_id, referral.peer) if referral.role == "sender" else (referral.peer, own_id)
@@ -123,7 +123,7 @@ class Refresher:
         request = next((history for history in histories if history[0].record == referral.request), None)
         if request is None or request[0].author != sender or request[-1].erased:
             # This node may not have the request's block yet. The sender repeats its notice in any case.
-            return _Look(
+            return _ReferralSnapshot(
                 referral, is_void=request is not None or self._is_older(referral, UNANSWERED_REPEAT_MS)
             )
         if referral.role == "recipient" and referral.progress is None and sender != own_id:
@@ -145,7 +145,9 @@ class Refresher:
             if referral.progress is None:
                 is_read = any(version.record == request[-1].record for version in referral.versions)
                 # The version that names the recipient may not yet be linked to the request.
-                return _Look(referral, is_void=is_read and self._is_older(referral, UNANSWERED_REPEAT_MS))
+                return _ReferralSnapshot(
+                    referral, is_void=is_read and self._is_older(referral, UNANSWERED_REPEAT_MS)
+                )
         for account, authored in other_histories.items():
             if authored and not is_stopped:
                 referral = await self._read(
@@ -324,7 +326,7 @@ class Refresher:
 
     async def _with_access(
         self, referral: Referral, histories: Sequence[Sequence[RecordLine]], scope: Scope
-    ) -> _Look:
+    ) -> _ReferralSnapshot:
         """Find the own records that the other party may read, and the access that either party lacks."""
         own_id, patient, progress = self._session.identity, referral.patient, referral.progress
         read_ids = {version.record for version in referral.versions}
@@ -335,7 +337,7 @@ class Refresher:
             if line.author == own_id and line.record in read_ids
         ]
         if referral.peer == own_id or progress is None:
-            return _Look(referral, tuple(line.record for line in own_lines))
+            return _ReferralSnapshot(referral, tuple(line.record for line in own_lines))
         peer_scope = await self._peer_scope(referral.peer, patient)
         is_covered = await self._treatments.update(referral) and referral.role == "sender"
         if is_covered:
@@ -369,7 +371,7 @@ class Refresher:
             line for line in own_lines if peer_scope.permits(line) or line.record in released_ids
         )
         shareable = () if is_silent else tuple(line.record for line in readable_lines)
-        return _Look(replace(referral, needs=tuple(needs), is_waiting=is_waiting), shareable)
+        return _ReferralSnapshot(replace(referral, needs=tuple(needs), is_waiting=is_waiting), shareable)
 
     def _remedied_letters(self, referral: Referral) -> list[AddressedLetter]:
         """Return the letters that the other party can read without a consent for their categories."""
@@ -391,7 +393,7 @@ class Refresher:
 
     # --- storing ---
 
-    def _store(self, look: _Look) -> set[Need]:
+    def _store(self, look: _ReferralSnapshot) -> set[Need]:
         """Store a look with all its effects, and return the needs about which the patient has not yet heard."""
         now_ms, referral = self._session.clock_ms, look.referral
         with self._database.write() as transaction:

@@ -35,7 +35,7 @@ Body = Annotated[str, Meta(pattern="^([0-9a-f]{2})*$", max_length=2 * BODY_BYTES
 Signature = Annotated[str, Meta(pattern="^[0-9a-f]{128}$")]
 
 
-class Asked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class DeclarationRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A new emergency declaration: its hex-encoded body without the co-signer, and the patient's name if known.
 
     `other_bodies` declare the same emergency for her other accounts.
@@ -81,7 +81,7 @@ class Declarations:
         self._database = database
         self._pending_by_code = ExpiringMap(database, "declarations", Waiting, WAITING_MAX, clock_ms)
 
-    def begin(self, signer_id: bytes, signer_name: str, request: Asked) -> tuple[str, Waiting]:
+    def begin(self, signer_id: bytes, signer_name: str, request: DeclarationRequest) -> tuple[str, Waiting]:
         """Store an emergency declaration; return its code and entry. Raises Refused `codec.malformed`, `smart.busy`."""
         first = decode_declaration(request.body)
         for other in map(decode_declaration, request.other_bodies):

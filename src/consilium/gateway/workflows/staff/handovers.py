@@ -34,7 +34,7 @@ class Line(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     text: Annotated[str, Meta(min_length=1, max_length=2_000)]
 
 
-class Asked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class HandoverRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request to hand patients over to a colleague."""
 
     to: Id
@@ -59,7 +59,7 @@ class Handovers:
         database.prepare(SCHEMA)
         self._database = database
 
-    def give(self, sender_id: bytes, request: Asked, now_ms: int) -> Handover:
+    def give(self, sender_id: bytes, request: HandoverRequest, now_ms: int) -> Handover:
         """Store a handover without its erased patients. Resending an identical unconfirmed one returns the original.
 
         Raises Refused `staffroom.full`, or `database.erased` if all its patients are erased.

@@ -55,7 +55,7 @@ People = Callable[[], Iterable[tuple[bytes, str]]]
 """A blocking callback that returns each staff member's id and name."""
 
 
-class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class SaveDraftRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request to save a draft. `after` is the version that the writer last saw."""
 
     text: Annotated[str, Meta(max_length=draft_texts.TEXT_BYTES_MAX)]
@@ -106,7 +106,7 @@ class StaffWorkspace:
 
     async def _declare(self, request: web.Request) -> web.Response:
         requester = await self._person(request)
-        body = await read_value(request, declarations.Asked)
+        body = await read_value(request, declarations.DeclarationRequest)
         code, declaration = await self._database.run(
             self._declarations.begin, requester.session.identity, requester.name, body
         )
@@ -145,7 +145,7 @@ class StaffWorkspace:
 
     async def _save_draft(self, request: web.Request) -> web.Response:
         requester = await self._person(request)
-        body, subject = await read_value(request, Kept), request.match_info["about"]
+        body, subject = await read_value(request, SaveDraftRequest), request.match_info["about"]
         save, practitioner = self._draft_texts.keep, requester.session.identity
         return private_json_response(
             await self._database.run(save, practitioner, subject, body.text, body.after, self._clock_ms())
@@ -189,7 +189,7 @@ class StaffWorkspace:
 
     async def _send_handover(self, request: web.Request) -> web.Response:
         requester = await self._person(request)
-        body = await read_value(request, handovers.Asked)
+        body = await read_value(request, handovers.HandoverRequest)
         staff_members = await self._database.query(self._list_staff)
         if body.to == requester.session.identity.hex() or body.to not in {
             colleague_id.hex() for colleague_id, _ in staff_members

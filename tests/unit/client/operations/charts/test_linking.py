@@ -21,7 +21,7 @@ from consilium.client.operations.charts import (
     patient_data,
     unlinking,
 )
-from consilium.client.operations.charts.linking import Held
+from consilium.client.operations.charts.linking import LocalAccount
 from consilium.client.operations.consent import consent, representation, treatment
 from consilium.client.operations.identity import keys, managed
 from consilium.client.operations.network import history
@@ -229,7 +229,7 @@ async def test_interrupted_linking_resumes(two: Two, at: int) -> None:
 
 async def test_a_link_needs_both_accounts_to_sign_and_record_it(two: Two) -> None:
     north, south, west = two.care.north, two.care.south, two.care.west
-    ada, eve = Held(two.ada, kept=True), Held(two.eve, kept=True)
+    ada, eve = LocalAccount(two.ada, kept=True), LocalAccount(two.eve, kept=True)
     drawn = await linking.propose(north, two.ada.identity, two.eve.identity, "same person")
     # An institution speaks for what it manages, with the wallet that it keeps.
     with refused("links.not_managed"):
@@ -247,7 +247,7 @@ async def test_a_link_needs_both_accounts_to_sign_and_record_it(two: Two) -> Non
     await two.care.tick()
     assert [known.stands for one in (two.ada, two.eve) for known in await two.found(one)] == [True, True]
     with refused("links.other_account"):
-        await linking.sign(west, drawn, [Held(wallet_of("another"))])
+        await linking.sign(west, drawn, [LocalAccount(wallet_of("another"))])
 
 
 async def test_linking_two_managed_accounts_needs_a_second_institution(two: Two) -> None:
@@ -257,7 +257,7 @@ async def test_linking_two_managed_accounts_needs_a_second_institution(two: Two)
     await records.enrol(north, "patient", twice)
     twice = await records.open_compartments(two.of(twice), twice, north.identity, lambda wallet: None)
     await two.care.tick()
-    held = [Held(two.ada, kept=True), Held(twice, kept=True)]
+    held = [LocalAccount(two.ada, kept=True), LocalAccount(twice, kept=True)]
     drawn = await linking.sign(north, await linking.propose(north, two.ada.identity, twice.identity), held)
     assert drawn.lacks == "the signature of a second institution"
     vouched = await linking.sign(two.care.west, drawn, [])
@@ -269,21 +269,21 @@ async def test_linking_two_managed_accounts_needs_a_second_institution(two: Two)
 
 async def test_only_the_patient_can_link_an_account_after_claiming_it(two: Two) -> None:
     """The institution may have kept the old wallet: it speaks for nobody any more."""
-    north, eve = two.care.north, Held(two.eve, kept=True)
+    north, eve = two.care.north, LocalAccount(two.eve, kept=True)
     taken = await representation.take_over(two.of(two.ada), wallet_of("ada herself"), lambda wallet: None)
     await two.care.tick()
     drawn = await linking.sign(
         two.care.south, await linking.propose(north, two.ada.identity, two.eve.identity), [eve]
     )
     with refused("links.not_managed"):
-        await linking.sign(north, drawn, [Held(two.ada, kept=True)])
+        await linking.sign(north, drawn, [LocalAccount(two.ada, kept=True)])
     with refused("links.bad_document"):
-        await linking.sign(north, drawn, [Held(two.ada)])
-    whole = await linking.sign(north, drawn, [Held(taken.wallet)])
+        await linking.sign(north, drawn, [LocalAccount(two.ada)])
+    whole = await linking.sign(north, drawn, [LocalAccount(taken.wallet)])
     assert whole.lacks is None
     forged = msgspec.structs.replace(whole, reason="another reason")
     with refused("links.bad_document"):
-        await linking.enter(north, forged, [Held(taken.wallet)])
+        await linking.enter(north, forged, [LocalAccount(taken.wallet)])
 
 
 async def test_invalid_link_operations_fail_with_their_error_codes(two: Two) -> None:

@@ -32,7 +32,7 @@ async def test_a_name_is_accepted_only_with_the_employers_signature(monkeypatch:
         north, south = care.harness.wallets[:2]
         answered_by(north)
         named = await staff.names_of(care.patient, people)
-        assert named == {lee.identity: staff.Called("Dr. Lee", north.identity)}
+        assert named == {lee.identity: staff.DisplayName("Dr. Lee", north.identity)}
         answered_by(south)
         assert list(await staff.names_of(care.patient, people)) == [kim.identity]
         answered_by(lee)

@@ -11,7 +11,7 @@ from consilium.contracts.people.sessions import SESSIONS, session_digest
 from consilium.gateway.protocols.applications.roles import StaffRoles
 from consilium.gateway.protocols.bulk.wiring import Hospital
 from consilium.gateway.protocols.smart import wiring
-from consilium.gateway.protocols.smart.browser_sessions import Asked, BrowserSessions
+from consilium.gateway.protocols.smart.browser_sessions import BrowserSessions, SessionKeyRequest
 from consilium.gateway.protocols.smart.clients import PORTAL, Client
 from consilium.gateway.protocols.smart.schema import LOGIN_CHECKS
 from consilium.gateway.shared.state import rows
@@ -106,7 +106,7 @@ async def test_a_disabled_user_loses_refreshed_tokens_and_both_session_keys(nort
         not_after=grant.until_ms,
     )
     await browser_sessions.begin(
-        grant, Asked(browser_key.public.hex(), grant.until_ms, browser_key.sign(digest).hex())
+        grant, SessionKeyRequest(browser_key.public.hex(), grant.until_ms, browser_key.sign(digest).hex())
     )
     await check_after(north, 151)
     assert len((await institution.state(SESSIONS, grant.practitioner)).keys) == 2

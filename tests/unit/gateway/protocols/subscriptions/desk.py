@@ -215,7 +215,7 @@ class Desk:
         self, topic: topics.Topic = topics.RECORD, content: str = "id-only", status: int = 201, **others: Any
     ) -> dict[str, Any]:
         resource = requests.to_resource(
-            requests.Asked(topic.url, self.address, content, **others), "x", "requested", ""
+            requests.SubscriptionSettings(topic.url, self.address, content, **others), "x", "requested", ""
         )
         resource["channel"]["header"] = list(others.get("headers", ()))
         answer, raw = await self.endpoint.ask(

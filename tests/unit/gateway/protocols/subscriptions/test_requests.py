@@ -15,14 +15,14 @@ OTHER = b"O" * 16
 
 def subscription(**channel: Any) -> dict[str, Any]:
     found = requests.to_resource(
-        requests.Asked(topics.RECORD.url, "https://hook.example"), "x", "requested", ""
+        requests.SubscriptionSettings(topics.RECORD.url, "https://hook.example"), "x", "requested", ""
     )
     found["channel"] |= channel
     return found
 
 
 def test_a_serialised_subscription_parses_back_to_the_same_settings() -> None:
-    one = requests.Asked(
+    one = requests.SubscriptionSettings(
         topic=topics.RECORD.url,
         endpoint="https://hook.example/a",
         content=requests.ID_ONLY,
@@ -79,17 +79,21 @@ def test_an_unknown_search_is_refused() -> None:
 
 def test_a_single_patient_application_cannot_subscribe_to_other_patients() -> None:
     of = "Observation?patient="
-    everybody = requests.Asked(topics.RECORD.url, "")
+    everybody = requests.SubscriptionSettings(topics.RECORD.url, "")
     assert requests.patients(everybody, None) is None
     assert requests.patients(everybody, PATIENT) == {PATIENT}
-    two = requests.Asked(topics.RECORD.url, "", filters=(f"{of}{PATIENT.hex()},{OTHER.hex()}",))
+    two = requests.SubscriptionSettings(
+        topics.RECORD.url, "", filters=(f"{of}{PATIENT.hex()},{OTHER.hex()}",)
+    )
     assert requests.patients(two, None) == {PATIENT, OTHER}
     assert requests.patients(two, PATIENT) == {PATIENT}
     with pytest.raises(Refused, match=r"gateway\.denied"):
-        requests.patients(requests.Asked(topics.RECORD.url, "", filters=(f"{of}{OTHER.hex()}",)), PATIENT)
+        requests.patients(
+            requests.SubscriptionSettings(topics.RECORD.url, "", filters=(f"{of}{OTHER.hex()}",)), PATIENT
+        )
 
 
 def test_the_access_and_consent_topics_require_a_patient() -> None:
     for topic in (topics.ACCESS, topics.CONSENT):
         with pytest.raises(Refused, match="name the patient"):
-            requests.patients(requests.Asked(topic.url, ""), None)
+            requests.patients(requests.SubscriptionSettings(topic.url, ""), None)

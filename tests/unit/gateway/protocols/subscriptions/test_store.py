@@ -8,7 +8,7 @@ from consilium.database.jobs import failed_items
 from consilium.gateway.protocols.subscriptions import topics
 from consilium.gateway.protocols.subscriptions.event_collector import EventCollector, _Match
 from consilium.gateway.protocols.subscriptions.models import ACTIVE, OFF, Subscription
-from consilium.gateway.protocols.subscriptions.requests import Asked
+from consilium.gateway.protocols.subscriptions.requests import SubscriptionSettings
 from consilium.gateway.protocols.subscriptions.schema import (
     SCHEMA,
     SKIPPED_WITH_JOURNAL,
@@ -22,7 +22,7 @@ ADA, BEN = b"A" * 16, b"B" * 16
 
 
 def subscribe(store, identifier, *filters, patient=None):
-    asked = Asked(topics.RECORD.url, "https://hook.example/canary", filters=filters)
+    asked = SubscriptionSettings(topics.RECORD.url, "https://hook.example/canary", filters=filters)
     store.add(
         Subscription(identifier, Subscriber(b"L" * 16, "app", patient), asked, ACTIVE, "", str(Cursor(1, 0)))
     )

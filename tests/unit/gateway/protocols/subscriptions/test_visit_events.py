@@ -103,7 +103,7 @@ def test_a_release_or_a_replacement_is_no_event_and_a_quick_repair_hides_none():
     ],
 )
 def test_an_unsupported_list_filter_is_refused(topic, filters):
-    settings = requests.Asked(topic.url, "https://ward.example/hook", filters=filters)
+    settings = requests.SubscriptionSettings(topic.url, "https://ward.example/hook", filters=filters)
     with pytest.raises(Refused, match="patient:in"):
         requests.read(requests.to_resource(settings, "x", "requested", ""))
 

@@ -8,7 +8,7 @@ import pytest
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from consilium.gateway.protocols.subscriptions.models import Message
-from consilium.gateway.protocols.subscriptions.requests import Asked
+from consilium.gateway.protocols.subscriptions.requests import SubscriptionSettings
 from consilium.gateway.protocols.subscriptions.webhooks import WebhookClient
 from consilium.ledger.errors import Refused
 from tests.support.servers.outbound_proxy import HOST, proxied_service
@@ -85,7 +85,7 @@ def test_an_invalid_webhook_url_is_refused_immediately(endpoint: str) -> None:
 async def test_the_connection_goes_only_to_the_checked_address() -> None:
     async with hook() as (taker, address):
         port = address.partition("127.0.0.1:")[2]
-        named = Asked("", f"https://hook.example:{port}")
+        named = SubscriptionSettings("", f"https://hook.example:{port}")
         for addresses in (("127.0.0.1",), ("127.0.0.2", "127.0.0.1")):
             hooks = WebhookClient(["127.0.0.2/32"], is_tried=False, resolver=Names(*addresses))
             assert "resolves to an address inside" in await hooks.post(named, Message(b"{}"))
@@ -101,7 +101,7 @@ async def test_a_proxy_is_given_only_the_checked_address(tmp_path):
             hooks = WebhookClient(
                 ["10.20.0.0/16"], is_tried=False, resolver=Names(address), outbound=service.outbound
             )
-            results.append(await hooks.post(Asked("", f"https://{host}/hook"), Message(b"{}")))
+            results.append(await hooks.post(SubscriptionSettings("", f"https://{host}/hook"), Message(b"{}")))
             await hooks.close()
     assert results[0] == ""
     assert "resolves to an address inside" in results[1]
@@ -115,7 +115,9 @@ async def test_a_redirection_is_not_followed() -> None:
     async with hook() as (taker, address), hook() as (other, elsewhere):
         taker.answers, taker.location = [307], elsewhere
         hooks = WebhookClient([], is_tried=True)
-        assert "redirects are not followed" in await hooks.post(Asked("", address), Message(b"{}"))
+        assert "redirects are not followed" in await hooks.post(
+            SubscriptionSettings("", address), Message(b"{}")
+        )
         assert other.got.empty()
         await hooks.close()
 
@@ -125,6 +127,12 @@ async def test_the_reason_for_a_webhook_failure_is_reported() -> None:
     hooks = WebhookClient([], is_tried=True)
     async with hook() as (taker, address):
         taker.answers = [418]
-        assert await hooks.post(Asked("", address), Message(b"{}")) == "The webhook returned status 418."
-    assert await hooks.post(Asked("", address), Message(b"{}")) == "The webhook cannot be reached."
+        assert (
+            await hooks.post(SubscriptionSettings("", address), Message(b"{}"))
+            == "The webhook returned status 418."
+        )
+    assert (
+        await hooks.post(SubscriptionSettings("", address), Message(b"{}"))
+        == "The webhook cannot be reached."
+    )
     await hooks.close()

@@ -14,7 +14,7 @@ from consilium.gateway.protocols.audit.reads import activity_reads, request_read
 from consilium.gateway.protocols.audit.requests import AuditedRequest, audit_events, without_query
 from consilium.gateway.protocols.subscriptions import topics
 from consilium.gateway.protocols.subscriptions.event_evaluator import EventEvaluator
-from consilium.gateway.protocols.subscriptions.requests import Asked
+from consilium.gateway.protocols.subscriptions.requests import SubscriptionSettings
 from consilium.gateway.shared.charts.cache import OpenCharts
 from consilium.gateway.shared.core import request_facts
 from consilium.gateway.shared.core.requester import FhirRequester
@@ -174,7 +174,7 @@ async def test_a_subscription_reads_with_its_own_reason_and_opens_the_chart_for_
     charts = OpenCharts([care.rpc], clock_ms=care.node.clock.now_ms, require_reason=access_reasons.require)
     evaluator = EventEvaluator(None, {}, "", care.node.clock.now_ms, Gate(reasons=access_reasons))
     subscription = SimpleNamespace(
-        asked=Asked(topics.RECORD.url, "", "id-only", reason=reason),
+        asked=SubscriptionSettings(topics.RECORD.url, "", "id-only", reason=reason),
         who=SimpleNamespace(purpose="", patient=None),
     )
 

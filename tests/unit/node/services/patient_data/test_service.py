@@ -13,7 +13,7 @@ from consilium.applications.prescription.tests import slip_store_fixtures as pre
 from consilium.applications.questions.database.tables import AnswerTables
 from consilium.applications.recovery import database as invitations
 from consilium.applications.trials.database.tables import LogTables
-from consilium.applications.trials.database.values import Asked
+from consilium.applications.trials.database.values import SavedInvitation
 from consilium.client.crypto import boxes
 from consilium.client.crypto.obligations import MAGIC
 from consilium.client.rpc.disclosure_log import (
@@ -226,11 +226,15 @@ def test_privacy_hooks_return_only_the_patients_data_and_omit_the_prescription_t
     slip = slips.new()
     with node.database.write() as transaction:
         seen = msgspec.structs.replace(prescription.CLAIMED, pharmacy=NORTH.id.hex())
-        prescription.SlipTables(transaction).put(slip, prescription.Kept(code=slip.code, seen=seen), PETRA.id)
+        prescription.SlipTables(transaction).put(
+            slip, prescription.SavedSlip(code=slip.code, seen=seen), PETRA.id
+        )
         AnswerTables(transaction).save_used_values(
             b"\x01", {PETRA.id: {"weight": 70}, PAUL.id: {"weight": 80}}
         )
-        LogTables(transaction, b"log").add_invitation(Asked(b"\x02", b"\x03", b"sealed", [PETRA.id]))
+        LogTables(transaction, b"log").add_invitation(
+            SavedInvitation(b"\x02", b"\x03", b"sealed", [PETRA.id])
+        )
     medication, values, invitation = node.ask("data")
     assert medication.value["medicine"] == "Methadone"
     assert slip.code not in str(medication)

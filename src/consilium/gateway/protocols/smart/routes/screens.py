@@ -10,7 +10,7 @@ from aiohttp import web
 
 from consilium.gateway.protocols.rest.authentication import authenticate_request, bearer
 from consilium.gateway.protocols.rest.values import private_json_response, read_value
-from consilium.gateway.protocols.smart.browser_sessions import Asked, BrowserSessions
+from consilium.gateway.protocols.smart.browser_sessions import BrowserSessions, SessionKeyRequest
 from consilium.gateway.protocols.smart.requesters import TokenAskers
 from consilium.gateway.protocols.smart.store import Grant
 
@@ -28,7 +28,7 @@ def routes(portal_tokens: TokenAskers, browser_sessions: BrowserSessions) -> lis
         return private_json_response(await browser_sessions.describe_login(await grant_of(request)))
 
     async def begin(request: web.Request) -> web.Response:
-        await browser_sessions.begin(await grant_of(request), await read_value(request, Asked))
+        await browser_sessions.begin(await grant_of(request), await read_value(request, SessionKeyRequest))
         return private_json_response({}, 201)
 
     return [web.get("/smart/shift", show_login), web.post("/smart/shift", begin)]
