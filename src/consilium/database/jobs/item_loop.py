@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final, TypeVar
+from weakref import WeakKeyDictionary
 
 import sqlalchemy as sa
 
@@ -30,7 +31,13 @@ _FAILURES: Final = sa.select(ITEMS.c.item, ITEMS.c.due_ms, ITEMS.c.is_discarded)
     ITEMS.c.job == sa.bindparam("of_job")
 )
 _COUNT: Final = sa.select(sa.func.count()).select_from(_FAILURES.limit(FAILURES_COUNTED_MAX).subquery())
-_lists_without_failures: Final = ExpiringCache[tuple[Database, str], bool](LISTS_MAX, NO_FAILURES_TRUSTED_S)
+_caches_by_database: Final = WeakKeyDictionary[Database, ExpiringCache[str, bool]]()
+
+
+def _jobs_without_failures(database: Database) -> ExpiringCache[str, bool]:
+    if database not in _caches_by_database:
+        _caches_by_database[database] = ExpiringCache(LISTS_MAX, NO_FAILURES_TRUSTED_S)
+    return _caches_by_database[database]
 
 
 async def failure_count(database: Database, job: str) -> int:
@@ -49,7 +56,7 @@ async def known_failure_count(database: Database, job: str) -> int:
 
     A job adds this to its page size, so that the failed items cannot starve the others.
     """
-    return 0 if (database, job) in _lists_without_failures else await failure_count(database, job)
+    return 0 if job in _jobs_without_failures(database) else await failure_count(database, job)
 
 
 async def forget_failures(database: Database, job: str) -> None:
@@ -59,10 +66,10 @@ async def forget_failures(database: Database, job: str) -> None:
         with database.write() as transaction:
             transaction.execute(ITEMS.delete().where(ITEMS.c.job == job))
 
-    if (database, job) not in _lists_without_failures:
+    if job not in _jobs_without_failures(database):
         if await failure_count(database, job):
             await database.run(delete)
-        _lists_without_failures[database, job] = True
+        _jobs_without_failures(database)[job] = True
 
 
 async def for_each(
@@ -109,12 +116,12 @@ async def for_each(
         return await attempt(work(), timeout_s)
 
     items = list(items)
-    if not items and (database, job) in _lists_without_failures:
+    if not items and job in _jobs_without_failures(database):
         return 0
-    _lists_without_failures.pop((database, job), None)
+    _jobs_without_failures(database).pop(job, None)
     failures, progress = await database.query(_read_failures, database, job), JobProgress(job)
     if not (items or failures):
-        _lists_without_failures[database, job] = True
+        _jobs_without_failures(database)[job] = True
     due_times = {key: row.due_ms for key, row in failures.items()}
     entries = []
     for item in items:
