@@ -173,7 +173,7 @@ async def every_answer_marks_an_overruled_order(world):
 
 
 async def a_stop_is_confirmed_only_by_the_issuer(world):
-    bea = await Patient.enrol(world, "Bea")
+    bea = await Patient.enrol(world, "Berta")
     token, entry = await bea.prescribe(bea.order("Warfarin 5 mg"))
     outcome = await bea.decide("stop", entry)
     assert (outcome["is_pending"], outcome["unconfirmed"]) == (False, [])

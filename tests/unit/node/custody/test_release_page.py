@@ -65,10 +65,12 @@ def test_a_page_yields_one_journal_entry_per_verdict() -> None:
     page = Page()
     for verdict, place, epoch in ((0, 4, 2), (3, 0, 0), (0, 7, 2)):
         add(page, verdict, place, epoch)
-    decision: Any = SimpleNamespace(verdicts=[SimpleNamespace(valid_until=100 + n) for n in range(4)])
+    decision: Any = SimpleNamespace(
+        verdicts=[SimpleNamespace(valid_until=100 + n) for n in range(4)], automated=True
+    )
     assert list(page.notes(b"t" * 32, 5, decision, 9)) == [
-        ReleaseNote(ReleaseKey(b"t" * 32, 5, 0), 2, (4, 7), 9, 100),
-        ReleaseNote(ReleaseKey(b"t" * 32, 5, 3), 0, (0,), 9, 103),
+        ReleaseNote(ReleaseKey(b"t" * 32, 5, 0), 2, (4, 7), 9, 100, is_automated=True),
+        ReleaseNote(ReleaseKey(b"t" * 32, 5, 3), 0, (0,), 9, 103, is_automated=True),
     ]
 
 

@@ -167,8 +167,13 @@ async def test_each_custodian_is_looked_up_once_for_all_shares(
     admitted: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     patient, asked = admitted.patient, []
-    identity_of = patient.identity_of
-    monkeypatch.setattr(patient, "identity_of", lambda one: asked.append(one) or identity_of(one))
+    states = patient.states
+
+    def noting_states(table, keys, **options):
+        asked.extend(keys if table is identity.IDENTITIES else ())
+        return states(table, keys, **options)
+
+    monkeypatch.setattr(patient, "states", noting_states)
     assert (
         await recording.deliver_shares(patient, admitted.petra, {admitted.north.identity: admitted.rpc}) == ()
     )
