@@ -14,7 +14,6 @@ from typing import Final
 import msgspec
 
 from consilium.appkit.policy.access import DENIED, Access
-from consilium.appkit.policy.licences import Licence
 from consilium.appkit.policy.operations import OperationClass
 from consilium.appkit.policy.roles import ANY
 from consilium.client.rpc.institutions import InstitutionCaller
@@ -29,7 +28,6 @@ from consilium.node.services.staff_access.employer import (
     Employer,
     Ledger,
     categories_of,
-    may_read_without_roles,
 )
 from consilium.runtime.cache import BoundedCache
 from consilium.runtime.clock import monotonic_s
@@ -110,10 +108,7 @@ class ReleaseCheck:
         if last_answer == EVERYTHING and monotonic_s() - answered_s < FRESH_S:
             return EVERYTHING
         fallback = last_answer
-        if fallback is None and (
-            may_read_without_roles(self._ledger(), reader, key)
-            or await self._employer.licence(reader) == Licence.VALID
-        ):
+        if fallback is None and await self._employer.may_read_without_roles(reader, key):
             fallback = EVERYTHING
         try:
             async with asyncio.timeout(NEEDED_ANSWER_S if fallback is None else OPTIONAL_ANSWER_S):

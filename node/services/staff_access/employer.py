@@ -59,14 +59,6 @@ class Ledger(NamedTuple):
     time_ms: int
 
 
-def may_read_without_roles(ledger: Ledger, practitioner: bytes, key: bytes) -> bool:
-    """Return whether a key may read while the practitioner's roles are unavailable. A session key needs a licence."""
-    key_entry = identity.KEYS.get(ledger.state, key)
-    return (key_entry is not None and key_entry.not_after is None) or licence_state(
-        practitioner, (), ledger.time_ms, ledger.state
-    ) == Licence.VALID
-
-
 def categories_of(state: StateReader, compartment_ids: Collection[bytes]) -> Collection[int]:
     """Return the categories that records in these compartments could have."""
     compartments = (records.COMPARTMENTS.get(state, compartment_id) for compartment_id in compartment_ids)
@@ -110,7 +102,7 @@ class Employer:
         if licences.has_lapsed(ledger.state, practitioner, ledger.time_ms):
             return UNLIMITED  # The ledger denies this person, and logs the attempt.
         if (loaded := await self._load_or_recall(practitioner, key)) is None:
-            if may_read_without_roles(self._ledger(), practitioner, key):
+            if await self.may_read_without_roles(practitioner, key):
                 return UNLIMITED
             raise Refused("rpc.busy", "your roles cannot be checked, because the database does not answer")
         assignment, is_exempt = loaded
@@ -195,6 +187,16 @@ class Employer:
         return assignment, not is_limited or is_gateway_key(
             database, practitioner, key, ledger.time_ms, is_permanent=is_permanent
         )
+
+    async def may_read_without_roles(self, practitioner: bytes, key: bytes) -> bool:
+        """Return whether a key may read while any practitioner's roles are unavailable.
+
+        A session key needs a licence. With `deny_unassigned`, so does a permanent key, which could be a clerk's.
+        """
+        key_entry = identity.KEYS.get(self._ledger().state, key)
+        if key_entry is not None and key_entry.not_after is None and not self._denies_unassigned:
+            return True
+        return await self.licence(practitioner) == Licence.VALID
 
     async def licence(self, practitioner: bytes) -> Licence:
         """Return the state of any practitioner's licences, including those from before the ledger's index."""
