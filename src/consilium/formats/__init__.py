@@ -70,7 +70,7 @@ if TYPE_CHECKING:
         sanitise_name as clean_name,
         visual_skeleton as name_likeness,
     )
-    from consilium.runtime.edited_files import TomlFile, read_edited
+    from consilium.runtime.edited_files import TomlFile, parse_toml, read_edited
     from consilium.runtime.encodings import as_utf8
     from consilium.runtime.local_zone import local_zone
 else:
@@ -139,6 +139,7 @@ __all__ = [
     "name_likeness",
     "name_of",
     "official_number",
+    "parse_toml",
     "parse_xml",
     "parts",
     "person_matching",

@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 import tomllib
 from collections import Counter
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -18,6 +19,8 @@ from typing import Any, Final
 from consilium.ledger.errors import Refused
 from consilium.runtime.encodings import as_utf8
 from consilium.runtime.files import read_bounded
+
+TOML_DEPTH_MAX: Final = 64
 
 _HEADER: Final = re.compile(r"\s*(\[\[?)([^\[\]]+)\]")
 _KEY: Final = re.compile(r"""\s*([\w."' -]+?)\s*=""")
@@ -51,13 +54,30 @@ def read_toml(path: Path, bytes_max: int) -> TomlFile:
     raw = read_edited(path, bytes_max)
     try:
         text = raw.decode("utf-8")
-        return TomlFile(path, text, tomllib.loads(_without_comment_lines(text)))
+        return TomlFile(path, text, parse_toml(text))
     except UnicodeDecodeError as error:
         line_number = raw.count(b"\n", 0, error.start) + 1
         reason = f"the byte at offset {error.start} is not UTF-8. Save the file as UTF-8"
         raise Refused("config.malformed", f"{path}: line {line_number}: {reason}") from None
-    except (tomllib.TOMLDecodeError, RecursionError) as error:
+    except ValueError as error:
         raise Refused("config.malformed", f"{path}: {error}") from None
+
+
+def parse_toml(text: str) -> dict[str, Any]:
+    """Parse TOML that a reader can walk by recursion. Raises `ValueError` if it is malformed or too deep."""
+    with suppress(RecursionError):
+        document = tomllib.loads(_without_comment_lines(text))
+        containers: list[Any] = [document]
+        for _ in range(TOML_DEPTH_MAX):
+            containers = [
+                child
+                for container in containers
+                for child in (container.values() if isinstance(container, dict) else container)
+                if isinstance(child, dict | list)
+            ]
+            if not containers:
+                return document
+    raise ValueError(f"tables and lists are nested more than {TOML_DEPTH_MAX} levels deep")
 
 
 def _without_comment_lines(text: str) -> str:

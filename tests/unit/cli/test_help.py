@@ -76,6 +76,12 @@ def test_help_is_printed(name: str) -> None:
     assert "Example" in shown.stdout
 
 
+def test_node_and_chain_are_among_the_first_commands() -> None:
+    help_text = CliRunner().invoke(app, ["--help"]).stdout
+    first_section = help_text.partition("Getting started")[2].partition("Patients and records")[0]
+    assert re.findall(r"^\W+(node|chain) ", first_section, re.MULTILINE) == ["node", "chain"]
+
+
 @for_each("name", NAMES)
 def test_help_examples_use_only_known_options_and_all_required_ones(name: str) -> None:
     parameters = COMMANDS[tuple(name.split())].params

@@ -21,6 +21,8 @@ MISTAKES = {
     'tabels = ["a.csv"]': "line 3: tabels: did you mean tables?",
     "[gateway]\nprot = 1": "line 4: [gateway] prot",
     '[gateway]\nport = "x"': "line 4: [gateway] port",
+    "[applications." + "a." * 2_000 + "a]": "more than 64 levels",
+    "tables = " + "[" * 20_000 + "]" * 20_000: "lists are nested",
     'gateway = "x"': "expected a table",
     '[network]\nfounders = "a"\ngenesis = "b"': "only one of",
     '[database]\nurl = "postgresql://me:hunter2@db/x"': "must hold no secret",

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import io
 import json
 import textwrap
 import zlib
 
 import pytest
+from pypdf import PdfWriter
 
 from consilium.client.crypto.part_tags import ORIGINAL_TITLE
 from consilium.ingest.classification import file_text
@@ -70,6 +72,14 @@ def test_the_text_of_each_format_decides(content_type):
     assert categories(ordinary_letter) == GENERAL
     assert categories(letter(FORMATS[content_type](SENSITIVE), content_type)) == ("hiv",)
     assert categories(ordinary_letter, table=network_table()) == RESTRICTED
+
+
+@pytest.mark.parametrize(("text", "expected"), [(ORDINARY, GENERAL), (SENSITIVE, ("hiv",))])
+def test_a_blank_page_beside_the_text_changes_nothing(text, expected):
+    writer, content = PdfWriter(clone_from=io.BytesIO(pdf(text))), io.BytesIO()
+    writer.add_blank_page()
+    writer.write(content)
+    assert categories(letter(content.getvalue(), "application/pdf")) == expected
 
 
 UNREAD = {

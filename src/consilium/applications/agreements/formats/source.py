@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tomllib
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar
@@ -22,7 +21,7 @@ from consilium.applications.agreements.errors import NO_EVALUATOR
 from consilium.applications.agreements.model import analysis
 from consilium.client import read_given
 from consilium.contracts.api import Refusal
-from consilium.formats import TomlFile, as_utf8, strict
+from consilium.formats import TomlFile, as_utf8, parse_toml, strict
 
 FILE_BYTES_MAX: Final = 256 * 1024
 FOLDER: Final = Path(__file__).with_name("templates")
@@ -86,11 +85,11 @@ def decode_toml(file_path: Path, raw: bytes, target_type: type[_T], refusal: Ref
     """Decode UTF-8 TOML as `target_type`. Raises `refusal` with the line of the error."""
     try:
         text = raw.decode()
-        file = TomlFile(file_path, text, tomllib.loads(text))
+        file = TomlFile(file_path, text, parse_toml(text))
     except UnicodeDecodeError as error:
         line_number = raw.count(b"\n", 0, error.start) + 1
         raise refusal(f"{file_path}: line {line_number}: the text is not UTF-8") from None
-    except (ValueError, RecursionError) as error:
+    except ValueError as error:
         raise refusal(f"{file_path}: {error}") from None
     try:
         # An amount is in minor units, so `500.00` must not become 500.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import tomllib
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -15,7 +14,7 @@ from consilium.applications.devices.database.pruning import KEPT_MS, KEPT_MS_MIN
 from consilium.applications.devices.database.store import DeviceDatabase
 from consilium.client import read_given
 from consilium.contracts.api import DAY_MS
-from consilium.formats import strict
+from consilium.formats import parse_toml, strict
 from consilium.ledger.api import Refused
 
 SETTINGS_FILE: Final = "applications.toml"
@@ -67,5 +66,5 @@ async def command_retention_ms(database: DeviceDatabase, keep_ms: int | None) ->
 def _read_settings(path: Path) -> Settings:
     if not path.exists():
         return Settings()
-    document = tomllib.loads(read_given(path, SETTINGS_BYTES_MAX).decode("utf-8-sig"))
+    document = parse_toml(read_given(path, SETTINGS_BYTES_MAX).decode("utf-8-sig"))
     return msgspec.convert(strict.whole_numbers(document.get("devices", {})), Settings)
