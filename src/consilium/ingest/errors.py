@@ -24,6 +24,12 @@ AREAS: Final = {
             "Import each patient's records in a separate bundle, with that patient's wallet. If it is the "
             "same person, the message explains how to confirm that.",
         ),
+        "bundle.not_protected": CatalogueEntry(
+            "An import is recorded, but another process has not finished protecting the earlier records that it "
+            "made sensitive.",
+            "Check the job `categories.charts` with `consilium jobs`. Without a gateway, repeat the import after "
+            "five minutes.",
+        ),
         "bundle.bad_message": CatalogueEntry(
             "An HL7 v2 message is truncated or damaged, or part of a clinical document cannot be converted.",
             "Export it again, or use `--partial` to import the file's other messages.",

@@ -77,7 +77,7 @@ async def import_through_node(
     `check_chart` runs the identity check against the chart, for a patient whose demographics the journal lacks.
 
     Raises:
-        Refused: `bundle.another_patient`, `config.*`, `review.full`, or as `Intake.take`.
+        Refused: `bundle.another_patient`, `bundle.not_protected`, `config.*`, `review.full`, or as `Intake.take`.
     """
     config, patient = await asyncio.to_thread(node_config, node), job.wallet.identity
     with await asyncio.to_thread(open_database, config, session.wallet) as database:

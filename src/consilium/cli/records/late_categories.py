@@ -1,4 +1,4 @@
-"""Protect the stored records that an import has made sensitive, if no gateway has begun to do that.
+"""Protect the stored records that an import has made sensitive, or wait for the gateway that is doing so.
 
 For example, `records import` brings an HIV order whose result is already in the chart. An institution need not run a
 gateway, so the command does the work of the job `categories.charts` for the charts that it has changed.
@@ -37,5 +37,5 @@ async def protect_dependents(
             except Refused as refusal:
                 warn(
                     f"WARNING: some earlier records of patient {patient.hex()} have become sensitive, but are not "
-                    f"protected yet ({refusal.code}). Repeat the import, or start the gateway."
+                    f"protected yet ({refusal.code}). Repeat the import after five minutes, or start the gateway."
                 )

@@ -52,6 +52,12 @@ def queue(transaction: DatabaseTransaction, account: bytes) -> None:
         transaction.upsert(RECLASSIFICATIONS, row | {"account": transaction.encrypt(patient_ref, account)})
 
 
+def is_queued(database: Database, account: bytes) -> bool:
+    """Return whether a chart is queued, which it remains while a process has claimed it."""
+    with database.read() as transaction:
+        return bool(list(transaction.rows_of(RECLASSIFICATIONS, account)))
+
+
 def queued_among(database: Database, accounts: Collection[bytes]) -> list[bytes]:
     """Return those of some accounts whose charts are queued."""
     with database.read() as transaction:

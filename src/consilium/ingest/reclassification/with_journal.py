@@ -9,6 +9,7 @@ from typing import Final
 from consilium.client.events import wait_until_visible
 from consilium.client.session import Session
 from consilium.client.wallet.classes import ClassMap
+from consilium.database import Database
 from consilium.ingest.classification.table import Table
 from consilium.ingest.intake import Intake
 from consilium.ingest.matching import dependencies
@@ -18,9 +19,12 @@ from consilium.ingest.reclassification.notices import report_readers, report_unp
 from consilium.ingest.reclassification.stored_chart import StoredChart
 from consilium.ingest.reclassification.versions import PASSES, ContentWriter, VersionWriter
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 
 CLAIM_MS: Final = 300_000
 """After this time, a gateway takes over a chart that a command or a program has not finished."""
+CLAIM_WAIT: Final = Retry(first_s=0.25, within_s=30)
+"""How long an import waits for another process that has claimed the chart."""
 
 
 async def reclassify(
@@ -66,11 +70,13 @@ async def reclassify(
 async def protect_queued(
     session: Session, journal: IntakeJournal, patient: bytes, run_pass: Callable[[], Awaitable[object]]
 ) -> None:
-    """Do a gateway's work for a chart that is queued and free. If that fails, the chart stays queued and free."""
+    """Do a gateway's work for a queued chart, or wait for the process that is doing it.
+
+    Raises:
+        Refused: `bundle.not_protected` if the wait ends first, or the error of a pass. The chart then stays queued.
+    """
     database = journal.database
-    if (
-        request := await database.run(dependencies.claim, database, patient, session.clock_ms, CLAIM_MS)
-    ) is None:
+    if (request := await _claim_when_free(session, database, patient)) is None:
         return
     try:
         for _ in range(PASSES):
@@ -80,3 +86,18 @@ async def protect_queued(
         await database.run(journal.queue_reclassification, patient)
         raise
     await database.run(dependencies.finish, database, patient, request)
+
+
+async def _claim_when_free(session: Session, database: Database, patient: bytes) -> bytes | None:
+    """Claim a chart and return its request, or return None as soon as the chart is not queued."""
+    async for _ in CLAIM_WAIT.schedule():
+        if not await database.query(dependencies.is_queued, database, patient):
+            return None
+        request = await database.run(dependencies.claim, database, patient, session.clock_ms, CLAIM_MS)
+        if request is not None:
+            return request
+    raise Refused(
+        "bundle.not_protected",
+        f"the import is recorded, but earlier records of patient {patient.hex()} may have become sensitive, and "
+        f"another process has not finished protecting them within {CLAIM_WAIT.within_s} seconds",
+    )
