@@ -128,6 +128,16 @@ async def another_hospitals_orderer_sees_a_cancellation_without_results(region):
     )
 
 
+async def another_hospitals_orderer_sees_a_cancellations_comment_unless_it_is_sensitive(region):
+    for comment, is_shown in (("Haemolysed. Please collect again.", True), ("In heroin withdrawal.", False)):
+        await region.order(patient := await region.patient())
+        await region.report(patient, patient, "X", f"NTE|1||{comment}")
+        await region.come_to_rest()
+        items = await region.items([region.id(patient)], "South")
+        shown_items = [(item["kind"], comment in json.dumps(item)) for item in items]
+        assert shown_items == [("cancelled", True)] * is_shown, items
+
+
 async def a_partial_report_keeps_its_order_open_in_either_sequence(region):
     patients = []
     for (hospital, performer), step in itertools.product(ROUTES, (1, -1)):
@@ -299,6 +309,7 @@ def in_sequence(events, seed):
 SCENARIOS = (
     the_orderer_sees_a_cancelled_test_and_its_reason,
     another_hospitals_orderer_sees_a_cancellation_without_results,
+    another_hospitals_orderer_sees_a_cancellations_comment_unless_it_is_sensitive,
     a_partial_report_keeps_its_order_open_in_either_sequence,
     a_report_without_a_status_ends_its_order_as_its_results_do,
     the_orderer_sees_that_the_performer_has_cancelled_its_copy_of_the_order,

@@ -47,6 +47,7 @@ from consilium.ingest.classification.links import (
     RECEIVED_ORDER,
     SourcedResource as SourcedResource,
     answered_orders,
+    is_cancellation,
     is_document,
     link_elements,
     plain_reference,
@@ -301,6 +302,8 @@ def _screen_letters(
             screening = screen.screen(letter)
             categories = screening.categories
             evidence.screening = Screening(categories) if is_plain(letter["valueString"]) else screening
+        elif is_cancellation(letter):
+            categories = screen.screen(letter).categories
         else:  # A report with structured results keeps the rules for laboratory reports, but its files are searched.
             categories = screen.screen_files(letter).categories
         evidence.letter_keywords = categories

@@ -16,6 +16,7 @@ from consilium.formats.dicom.layout import batches_of, uid_of
 from consilium.formats.fhir import orders
 from consilium.formats.fhir.referrals import DOCUMENT_TYPES, RESULT_TYPES, with_focus
 from consilium.formats.fhir.values import parts, text
+from consilium.ingest.classification.file_text import is_plain
 from consilium.ingest.classification.table import Table
 
 _TYPE_AND_ID: Final = re.compile(r"(?:^|/)([A-Z][A-Za-z]+/[A-Za-z0-9.-]+)(?:/_history/[^/]+)?$")
@@ -37,7 +38,6 @@ class SourcedResource(NamedTuple):
 
 
 _REPORT_TEXTS: Final = (
-    "conclusion",
     "conclusionCode",
     "presentedForm",
     "media",
@@ -45,15 +45,25 @@ _REPORT_TEXTS: Final = (
     "contained",
     "extension",
 )
+COMMENT_CHARS_MAX: Final = 500
+"""A longer conclusion is a report's narrative, and no comment on its cancellation."""
+
+
+def is_cancellation(resource: Mapping[str, Any]) -> bool:
+    """Return whether a resource is a cancelled report whose only text, if it has any, is a short comment."""
+    if (resource.get("resourceType"), resource.get("status")) != ("DiagnosticReport", "cancelled"):
+        return False
+    comment = text(resource.get("conclusion"))
+    return (
+        len(comment) <= COMMENT_CHARS_MAX and is_plain(comment) and not any(map(resource.get, _REPORT_TEXTS))
+    )
 
 
 def is_document(resource: Mapping[str, Any], table: Table) -> bool:
     """Return whether a resource is a free-text note, letter or report. A report with structured results is not."""
     resource_type = str(resource.get("resourceType"))
-    if (resource_type, resource.get("status")) == ("DiagnosticReport", "cancelled") and not any(
-        map(resource.get, _REPORT_TEXTS)
-    ):
-        return False  # It says only which test was cancelled, and its orderer must be able to read that.
+    if is_cancellation(resource):
+        return False  # Its orderer must be able to read it, so its comment follows the rules for a result's text.
     return resource_type in table.free_text and not any(
         resource.get(element) for element in table.structured_by.get(resource_type, ())
     )
