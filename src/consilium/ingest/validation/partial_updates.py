@@ -17,7 +17,10 @@ from consilium.formats.us_core.missing_data import EXTENSION, is_placeholder
 
 DEATH: Final = "deceased"
 KEPT_ELEMENTS: Final = {
-    "Patient": ("name", "telecom", "gender", "birthDate", "address", "multipleBirth", DEATH, "extension"),
+    "Patient": (
+        *("name", "telecom", "gender", "birthDate", "address", "multipleBirth", DEATH, "extension"),
+        "contact",
+    ),
     "AllergyIntolerance": ("type", "category", "criticality", "reaction", "onset", "recordedDate"),
     "Encounter": (
         *("type", "serviceType", "participant", "reasonCode", "hospitalization", "location"),

@@ -107,7 +107,7 @@ class ParsedMessage:
 
     def patient(self, numbers: Sequence[Json]) -> Json:
         """Convert the message's first PID segment, which must exist, to a Patient with these identifiers."""
-        resource = patients.patient(self.all("PID")[0], numbers)
+        resource = patients.patient(self.all("PID")[0], numbers, self.all("NK1"))
         return confidentiality.labelled(resource, confidentiality.of_demographics(self.segments))
 
     def by_patient(self) -> list[ParsedMessage]:

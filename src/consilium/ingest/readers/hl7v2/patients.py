@@ -1,6 +1,6 @@
-"""Convert a PID segment to a FHIR Patient.
+"""Convert a PID segment and its NK1 segments to a FHIR Patient.
 
-Sources: HL7 v2.5.1 chapter 3 (PID); FHIR R4 patient.html.
+Sources: HL7 v2.5.1 chapter 3 (PID, NK1); FHIR R4 patient.html.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from consilium.formats.us_core import origins
 from consilium.ingest.readers.converted import Json
 from consilium.ingest.readers.hl7v2.syntax.datatypes import (
     IDENTIFIER_TYPES,
+    concept,
     each,
     identifier,
     lookup,
@@ -21,7 +22,7 @@ from consilium.ingest.readers.hl7v2.syntax.datatypes import (
     without_empty,
 )
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
-from consilium.ingest.readers.hl7v2.syntax.times import day, moment
+from consilium.ingest.readers.hl7v2.syntax.times import day, moment, time_ms
 
 _GENDERS: Final = {"M": "male", "F": "female", "O": "other", "A": "other", "N": "other", "U": "unknown"}
 _NAME_USES: Final = {
@@ -52,27 +53,28 @@ def key(numbers: Sequence[Json]) -> tuple[str, str] | None:
     return None if best_number is None else (str(best_number.get("system", "")), str(best_number["value"]))
 
 
-def patient(pid: Segment, numbers: Sequence[Json]) -> Json:
-    """Build a Patient from a PID segment and its identifiers."""
+def patient(pid: Segment, numbers: Sequence[Json], next_of_kin: Sequence[Segment] = ()) -> Json:
+    """Build a Patient from a PID segment, its identifiers and its NK1 segments."""
     is_dead, death_time = lookup(pid, 30, {"Y": True, "N": False}), moment(pid, 29)
     return without_empty(
         resourceType="Patient",
         extension=present(_origin(pid, 10, origins.RACE), _origin(pid, 22, origins.ETHNICITY)),
         identifier=[*numbers, *_national_number(pid, numbers)],
         name=each(_name, pid, 5),
-        telecom=[
-            {"system": "phone", "value": phone_number, "use": use}
-            for field, use in ((13, "home"), (14, "work"))
-            for repetition in pid.repetitions(field)
-            if (phone_number := pid.text(field, 1, repetition) or pid.text(field, 12, repetition))
-        ],
+        telecom=_phones(pid, home_field=13, work_field=14),
         gender=lookup(pid, 8, _GENDERS),
         birthDate=day(pid, 7),
         deceasedDateTime=death_time,
         deceasedBoolean=is_dead if death_time is None else None,
         address=each(_address, pid, 11),
         **_multiple_birth(pid),
+        contact=present(*map(_contact, next_of_kin)),
     )
+
+
+def is_protected(nk1: Segment) -> bool:
+    """Return whether NK1-23 restricts access to a contact, whom every reader of the Patient would otherwise see."""
+    return nk1.peek(23).upper() == "Y"
 
 
 def numbers(segment: Segment, authority: str) -> list[Json]:
@@ -101,6 +103,32 @@ def numbers(segment: Segment, authority: str) -> list[Json]:
     return [
         number if "system" in number or not authority else {**number, "system": authority}
         for number in identifiers
+    ]
+
+
+def _contact(nk1: Segment) -> Json | None:
+    """Convert an NK1 segment. A protected contact stays in the original message, and so does an organisation."""
+    if is_protected(nk1) or not (nk1.peek(2, 1, part=1) or nk1.peek(2, 2)):
+        return None
+    start_ms, end_ms = time_ms(nk1, 8), time_ms(nk1, 9)
+    # FHIR forbids a period that ends before it starts, so such a start stays unconverted.
+    is_reversed = start_ms is not None and end_ms is not None and start_ms > end_ms
+    return without_empty(
+        relationship=present(concept(nk1, 3), concept(nk1, 7)),
+        name=_name(nk1, 2, 1),
+        telecom=_phones(nk1, home_field=5, work_field=6),
+        address=_address(nk1, 4, 1),
+        gender=lookup(nk1, 15, _GENDERS),
+        period=without_empty(start=None if is_reversed else moment(nk1, 8), end=moment(nk1, 9)),
+    )
+
+
+def _phones(segment: Segment, *, home_field: int, work_field: int) -> list[Json]:
+    return [
+        {"system": "phone", "value": phone_number, "use": use}
+        for field, use in ((home_field, "home"), (work_field, "work"))
+        for repetition in segment.repetitions(field)
+        if (phone_number := segment.text(field, 1, repetition) or segment.text(field, 12, repetition))
     ]
 
 
@@ -154,21 +182,21 @@ def _type(number: Json) -> str:
     return str(codings[0].get("code", ""))
 
 
-def _name(pid: Segment, field: int, repetition: int) -> Json:
-    family = pid.text(field, 1, repetition, 1)
-    first, middle, suffix, prefix = (pid.text(field, component, repetition) for component in (2, 3, 4, 5))
-    use = _NAME_USES.get(pid.peek(field, 7, repetition).upper()) if family or first or middle else None
+def _name(segment: Segment, field: int, repetition: int) -> Json:
+    family = segment.text(field, 1, repetition, 1)
+    first, middle, suffix, prefix = (segment.text(field, component, repetition) for component in (2, 3, 4, 5))
+    use = _NAME_USES.get(segment.peek(field, 7, repetition).upper()) if family or first or middle else None
     if use:
-        pid.use(field, 7, repetition)
+        segment.use(field, 7, repetition)
     return without_empty(
         use=use, family=family, given=present(first, middle), prefix=present(prefix), suffix=present(suffix)
     )
 
 
-def _address(pid: Segment, field: int, repetition: int) -> Json:
-    street = pid.text(field, 1, repetition, 1)
+def _address(segment: Segment, field: int, repetition: int) -> Json:
+    street = segment.text(field, 1, repetition, 1)
     second_line, city, state, postal_code, country = (
-        pid.text(field, component, repetition) for component in range(2, 7)
+        segment.text(field, component, repetition) for component in range(2, 7)
     )
     return without_empty(
         line=present(street, second_line), city=city, state=state, postalCode=postal_code, country=country

@@ -35,7 +35,7 @@ PEOPLE_PER_NUMBER_MAX: Final = 4
 
 _SALT: Final = bytes(SALT_BYTES)
 """A fixed salt is safe, because these hashes never leave memory."""
-_SURVEYED: Final = frozenset({"MSH", "EVN", "PID", "ARV", "PV1", "MRG", "AL1", "DG1"})
+_SURVEYED: Final = frozenset({"MSH", "EVN", "PID", "NK1", "ARV", "PV1", "MRG", "AL1", "DG1"})
 _SNAPSHOTS: Final = {"AL1": False, "DG1": True, "PV1": True}
 """The segments that ADT messages repeat as snapshots, and whether each is per visit."""
 
@@ -115,7 +115,7 @@ def survey_file(stream: IO[bytes], encoding: str, senders: SenderProfiles) -> Su
 
 def _is_known(survey: Survey, message: Message) -> bool:
     """Return whether a message can be skipped because it is not ADT and repeats an earlier PID."""
-    patient_segments = [segment for segment in message.segments if segment[:3] in (b"PID", b"ARV")]
+    patient_segments = [segment for segment in message.segments if segment[:3] in (b"PID", b"NK1", b"ARV")]
     if not patient_segments or b"ADT" in message.segments[0]:
         return False
     fields = message.segments[0].split(message.segments[0][3:4] or b"|", 18)

@@ -11,6 +11,7 @@ from consilium.ingest.readers.hl7v2 import identity, retractions, status_changes
 from consilium.ingest.readers.hl7v2.identity import KeyParts, ResourceKey
 from consilium.ingest.readers.hl7v2.merge_assertions import is_about_merge
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage
+from consilium.ingest.readers.hl7v2.patients import is_protected
 from consilium.ingest.validation.source_versions import (
     BEFORE_ANY_ADT_MS,
     SUPERSEDED,
@@ -78,6 +79,8 @@ def patient_version(message: ParsedMessage, record_number: tuple[str, str]) -> S
     is_authoritative = message.kind == "ADT" and not is_about_merge(message)
     sent_ms = (message.issued_ms or 0) if is_authoritative else BEFORE_ANY_ADT_MS
     cleared = updates.cleared_elements("Patient", message.all("PID")[:1]) if is_authoritative else ()
+    if is_authoritative and any(updates.is_null(nk1, 2) or is_protected(nk1) for nk1 in message.all("NK1")):
+        cleared += ("contact",)
     return SourceVersion(
         _name("Patient", record_number),
         "",

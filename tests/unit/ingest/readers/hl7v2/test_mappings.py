@@ -187,6 +187,6 @@ def test_an_unsupported_message_type_is_stored_and_listed_as_unconverted():
 
 
 def test_administrative_content_is_listed_but_needs_no_review():
-    found = Converted(admission("A01", "IN1|1|PLAN", "NK1|1|Miller^Bo", "ZPI|1|x") + result())
-    assert {"IN1|1|PLAN", "NK1|1|Miller^Bo", "ZPI|1|x"} <= {one.value for one in found.unconverted}
+    found = Converted(admission("A01", "IN1|1|PLAN", "GT1|1||Miller^Bo", "ZPI|1|x") + result())
+    assert {"IN1|1|PLAN", "GT1|1||Miller^Bo", "ZPI|1|x"} <= {one.value for one in found.unconverted}
     assert found.for_review == {}
