@@ -27,6 +27,7 @@ from consilium.database.exchange import matches, registrations, schema
 from consilium.database.exchange.forms import Form
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.shared.categories.reclassifier import Reclassifier
+from consilium.ingest.automatic_treatments import AutomaticTreatments
 from consilium.ingest.choice_forms import ChoiceForms
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.patient_identifiers import says_who
@@ -551,20 +552,61 @@ async def a_refusal_outlasts_its_linked_account_and_a_restore(region):
     assert [await region.decisions(patient, [NORTH]) for patient in (edda, runa)] == [["refused"], [None]]
 
 
-async def a_referral_proceeds_once_the_desk_has_recorded_her_agreement(region):
-    teresa, doctor = Patient("Teresa", "Kowalczyk", "19580412"), region.world.http(f"{NORTH}-doctor")
-    await region.admit(teresa, North="Penicillin")
+async def refer_to_south(region, patient):
     request = {
         "resourceType": "ServiceRequest",
         "status": "active",
         "intent": "order",
         "category": [REFERRAL_CATEGORY],
         "code": {"text": "Cardiology opinion"},
-        "subject": {"reference": f"Patient/{region.account(NORTH, teresa).hex()}"},
+        "subject": {"reference": f"Patient/{region.account(NORTH, patient).hex()}"},
         "performer": [{"reference": f"Organization/{region.member(SOUTH).session.identity.hex()}"}],
     }
-    (await doctor.post("/fhir/ServiceRequest", request)).accepted()
+    (await region.world.http(f"{NORTH}-doctor").post("/fhir/ServiceRequest", request)).accepted()
     await region.wait()
+
+
+async def a_referral_waits_until_its_senders_treatment_is_attested(region):
+    ingrid = Patient("Ingrid", "Halvorsen", "19490917")
+    await region.admit(ingrid, North="Penicillin")
+
+    def stored_referral():
+        (referral,) = region.transact(NORTH, referrals.of_patient, region.account(NORTH, ingrid))
+        return referral
+
+    with patch.object(
+        AutomaticTreatments, "attest", side_effect=Refused("rpc.unreachable", "no witness answers")
+    ):
+        await region.choose(NORTH, ingrid, "agreed")
+        await refer_to_south(region, ingrid)
+        assert stored_referral().progress.state == "waiting"
+    for _ in range(6):
+        await region.wait()
+    assert (stored_referral().progress.state, stored_referral().needs) == ("sent", ())
+    assert await region.is_treated(ingrid, by=SOUTH, at=NORTH)
+
+
+async def a_family_doctors_registration_keeps_his_access_beyond_thirty_days(region):
+    registered, unregistered = (
+        Patient("Oriana", "Belmonte", "19520608"),
+        Patient("Hedwig", "Zaunegger", "19631219"),
+    )
+    doctor = region.world.http(f"{NORTH}-doctor")
+    for patient in (registered, unregistered):
+        await region.admit(patient, South="Penicillin", North="Latex")
+        await region.choose(SOUTH, patient, "agreed")
+        await region.send(NORTH, patient, "A03")
+    (await doctor.put(f"/staff/following/{region.account(NORTH, registered).hex()}", {})).accepted()
+    await region.wait()
+    await region.pass_days(65)
+    assert await region.is_treated(registered, by=NORTH, at=SOUTH)
+    assert not await region.is_treated(unregistered, by=NORTH, at=SOUTH)
+
+
+async def a_referral_proceeds_once_the_desk_has_recorded_her_agreement(region):
+    teresa, doctor = Patient("Teresa", "Kowalczyk", "19580412"), region.world.http(f"{NORTH}-doctor")
+    await region.admit(teresa, North="Penicillin")
+    await refer_to_south(region, teresa)
     assert '"waiting"' in (await doctor.get("/staff/referrals?role=sender")).accepted().text
     assert "Cardiology opinion" not in await region.inbox(SOUTH)
     await region.choose(NORTH, teresa, "agreed")
@@ -635,6 +677,8 @@ SCENARIOS = {
         a_family_doctor_is_warned_before_a_permit_ends_and_when_it_is_withdrawn,
         an_emergency_doctor_gets_all_accounts_of_a_patient_who_was_never_asked,
         an_emergency_keeps_doubtful_matches_apart_and_obeys_her_preferences,
+        a_referral_waits_until_its_senders_treatment_is_attested,
+        a_family_doctors_registration_keeps_his_access_beyond_thirty_days,
     ),
     "opt-out": (
         an_admission_finds_the_outside_allergy_within_ten_seconds,

@@ -53,7 +53,7 @@ REFERRALS_AT_ONCE: Final = 4
 REFRESH_TIMEOUT_S: Final = 1_800.0
 """A look may have to open a very large chart."""
 RETRY_MS: Final = 30_000
-"""The least wait before another look at a request that could not be read."""
+"""The least wait before another look at a request that could not be read or attested."""
 RETRY_S_MAX: Final = 30.0
 UNANSWERED_REPEAT_MS: Final = 3_600_000
 OPEN_REPEAT_MS: Final = DAY_MS
@@ -71,6 +71,7 @@ class _ReferralSnapshot(NamedTuple):
     shareable: tuple[bytes, ...] = ()
     strays: frozenset[bytes] = frozenset()
     is_void: bool = False
+    is_attestation_pending: bool = False
 
 
 class Refresher:
@@ -339,7 +340,8 @@ class Refresher:
         if referral.peer == own_id or progress is None:
             return _ReferralSnapshot(referral, tuple(line.record for line in own_lines))
         peer_scope = await self._peer_scope(referral.peer, patient)
-        is_covered = await self._treatments.update(referral) and referral.role == "sender"
+        coverage = await self._treatments.update(referral)
+        is_covered = coverage == "covered" and referral.role == "sender"
         if is_covered:
             peer_scope, scope = access.with_treatment(peer_scope), await self._own_scope(patient)
         letters = await self._database.query(self._remedied_letters, referral)
@@ -371,7 +373,8 @@ class Refresher:
             line for line in own_lines if peer_scope.permits(line) or line.record in released_ids
         )
         shareable = () if is_silent else tuple(line.record for line in readable_lines)
-        return _ReferralSnapshot(replace(referral, needs=tuple(needs), is_waiting=is_waiting), shareable)
+        referral = replace(referral, needs=tuple(needs), is_waiting=is_waiting)
+        return _ReferralSnapshot(referral, shareable, is_attestation_pending=coverage == "pending")
 
     def _remedied_letters(self, referral: Referral) -> list[AddressedLetter]:
         """Return the letters that the other party can read without a consent for their categories."""
@@ -415,8 +418,9 @@ class Refresher:
             effects.apply(transaction, referral, stored, self._session.identity, now_ms)
             repeat_ms = _repeat_ms(referral)
             referral = _notified(transaction, referral, look.shareable, repeat_ms, now_ms)
-            # A request that could not be read is tried again at growing intervals.
-            wait_ms = repeat_ms if progress else min(max(now_ms - referral.changed_ms, RETRY_MS), repeat_ms)
+            # A request that could not be read or attested is tried again at growing intervals.
+            retry_ms = min(max(now_ms - referral.changed_ms, RETRY_MS), repeat_ms)
+            wait_ms = repeat_ms if progress and not look.is_attestation_pending else retry_ms
             referrals.save(transaction, referral, now_ms + wait_ms)
             return set(referral.needs) - set(stored.needs)
 

@@ -7,6 +7,7 @@ witnesses that St. Anna treats him. It also attests its own treatment, which let
 from __future__ import annotations
 
 from functools import partial
+from typing import Literal
 
 import structlog
 
@@ -27,6 +28,9 @@ from consilium.ledger.state import StateReader
 
 _log = structlog.get_logger("gateway")
 
+Coverage = Literal["covered", "pending", "uncovered"]
+"""Whether the patient's choice covers a referral. It is pending while the institution cannot attest its treatment."""
+
 
 class ReferralTreatments:
     """Attests, renews and ends one institution's treatments that rest on referrals."""
@@ -36,8 +40,8 @@ class ReferralTreatments:
         self._database = database
         self._credentials = IssuedCredentials(institution.rpc)
 
-    async def update(self, referral: Referral) -> bool:
-        """Bring the institution's treatment up to date, and return whether her choice covers the referral.
+    async def update(self, referral: Referral) -> Coverage:
+        """Bring the institution's treatment up to date, and return whether the patient's choice covers the referral.
 
         After a reply, the treatment is left to expire, which leaves time for late results. If the witness cannot be
         reached, the referral's next look tries again. Raises Refused `rpc.*`.
@@ -46,17 +50,17 @@ class ReferralTreatments:
         automatic = AutomaticTreatments(institution, self._database, referral.request, referral.peer)
         if progress is not None and progress.state in ("cancelled", "declined"):
             await automatic.cancel(patient)
-            return False
+            return "uncovered"
         # A representative sees who treats her, so a sensitive referral always needs a permit.
         if progress is not None and (progress.state not in OPEN_STATES or progress.request.is_sensitive):
-            return False
+            return "uncovered"
         if (members := await self._members_if_covered(referral)) is None:
-            return False
+            return "uncovered"
         treatments = await automatic.of(patient)
         if treatments.until_ms >= institution.clock_ms + RENEW_BEFORE_MS:
-            return True
+            return "covered"
         if (progress.steps[0].version.time_ms if progress else referral.changed_ms) < treatments.ended_ms:
-            return False  # The patient has said since that this institution no longer treats her.
+            return "uncovered"  # The patient has said since that this institution no longer treats her.
         # The sender witnesses the recipient's treatment, and a custodian witnesses the sender's.
         witnesses = [referral.peer]
         if referral.role == "sender":
@@ -68,7 +72,9 @@ class ReferralTreatments:
             await automatic.attest(members, witnesses, messages.Witness(body, b""))
         except Refused as refusal:
             _log.warning("referrals.treatment_not_attested", code=refusal.code)
-        return True
+            if treatments.until_ms <= institution.clock_ms:
+                return "pending"
+        return "covered"
 
     async def _members_if_covered(self, referral: Referral) -> Members | None:
         """Return the members that can be called, or None if the patient must permit the recipient by name.
