@@ -4,6 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import sys
+from asyncio.subprocess import PIPE, Process
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -37,14 +42,29 @@ class Desk:
         return json.loads(await self.output(*arguments, "--json", status=status))
 
     async def output(self, *arguments: str, status: int = 0) -> str:
-        environment = {
-            "CONSILIUM_PASSPHRASE": PASSPHRASE,
-            CLOCK_VARIABLE: str(self.cluster.folder / CLOCK_FILE),
-        }
         await self.cluster.wait_level()
-        done = await asyncio.to_thread(CliRunner().invoke, app, arguments, env=environment)
+        done = await asyncio.to_thread(CliRunner().invoke, app, arguments, env=self._environment())
         assert done.exit_code == status, f"{arguments}\n{done.output}"
         return done.stdout
+
+    @asynccontextmanager
+    async def running(self, *arguments: str) -> AsyncIterator[Process]:
+        """Run a command in a process of its own, with pipes for its input and its notes, and stop it afterwards."""
+        await self.cluster.wait_level()
+        command = (sys.executable, "-m", "consilium", *arguments)
+        environment = os.environ | self._environment()
+        process = await asyncio.create_subprocess_exec(
+            *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=environment
+        )
+        try:
+            yield process
+        finally:
+            if process.returncode is None:
+                process.kill()
+            await process.communicate()
+
+    def _environment(self) -> dict[str, str]:
+        return {"CONSILIUM_PASSPHRASE": PASSPHRASE, CLOCK_VARIABLE: str(self.cluster.folder / CLOCK_FILE)}
 
     async def refused(self, code: str, *arguments: str, status: int = 1) -> None:
         error = (await self.run(*arguments, status=status))["error"]

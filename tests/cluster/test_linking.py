@@ -53,6 +53,10 @@ async def test_a_patient_can_link_two_accounts_using_both_wallets(tmp_path: Path
         )
         assert revoked["linked"] == [{"account": ada, "in_step": True}]
         assert _bases(await _read(desk, eve, "none"), eve) == {"denied"}
+        # Without the other account's wallet, a new block is reported as missing there.
+        block = await run("consent", "grant", *desk.by("eve", SOUTH), *grant, "--deny")
+        assert block["linked"] == [{"account": ada, "in_step": False}]
+        await run("consent", "revoke", block["consent"], *desk.by("eve", SOUTH))
 
         _, made = await _imported(desk, SOUTH, "--patient-wallet", desk.file("eve.wallet"), "--again")
         part = ("patients", "unlink", *desk.by("ada"), "--linked-wallet", desk.file("eve.wallet"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 from io import StringIO
@@ -12,6 +13,7 @@ from rich.console import Console
 
 from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.devices.demo import story as demo
+from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
@@ -61,3 +63,41 @@ async def test_the_readme_tutorial_runs_on_a_local_cluster(
     story = shown.file.getvalue()  # type: ignore[attr-defined]
     assert "reading 4 is missing" in story
     assert "Nurse Lee has acknowledged" in story
+
+
+@pytest.mark.extended
+async def test_a_running_gateway_loses_no_reading_when_the_signing_key_is_replaced(tmp_path: Path) -> None:
+    def reading(number: int) -> bytes:
+        return (
+            json.dumps({"device": "4711", "run": 1, "number": number, "value": 95, "unit": "%"}).encode()
+            + b"\n"
+        )
+
+    (tmp_path / "ada.json").write_text(
+        json.dumps(
+            {
+                "resourceType": "Patient",
+                "identifier": [{"type": {"text": "MRN"}, "system": "urn:ward", "value": "A-1"}],
+            }
+        )
+    )
+    async with LocalCluster(1) as cluster:
+        desk = Desk(cluster, tmp_path)
+        node = ("--node", desk.node(0))
+        (imported,) = await desk.run(
+            "records", "import", desk.file("ada.json"), "--patients", desk.file("patients"), *node
+        )
+        await desk.run("devices", "bind", "4711", "--patient", imported["patient"], *node)
+
+        async def stored_numbers() -> list[int]:
+            listing = await desk.run("devices", "readings", "--patient", imported["patient"], *node)
+            return [stored_reading["number"] for stored_reading in listing["readings"]]
+
+        async with desk.running("devices", "gateway", *node, "--json") as gateway:
+            gateway.stdin.write(reading(1))
+            assert await Retry(first_s=0.2, within_s=60).poll(stored_numbers)
+            await desk.run("keys", "replace", *node)
+            output, errors = await gateway.communicate(reading(2))
+        assert gateway.returncode == 0, (output, errors)
+        assert json.loads(output)["anchored"] >= 1
+        assert await stored_numbers() == [1, 2]

@@ -13,9 +13,11 @@ from rich.console import Console
 
 from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.trials import client
+from consilium.applications.trials.client import queries
 from consilium.applications.trials.demo import story as demo
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.identity import patients
+from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
@@ -71,6 +73,44 @@ async def once_by_number(desk: Desk, folder: Path) -> None:
     await desk.cluster.wait_level()
     assert (await desk.run("trials", "unlink", *at_home))["destroyed"] == 1
     assert not (await desk.run("trials", "lookups", *at_home))["linked"]
+
+
+async def assign_with_a_replaced_key(desk: Desk, trial_id: str) -> None:
+    """Check that a running `assign --follow` sends an allocation after its signing key has been replaced."""
+    statistician, site = ("--node", "study/node-3"), ("--node", "study/node-1")
+    async with desk.running("trials", "assign", trial_id, "--follow", *statistician) as follower:
+        assert b"allocations sent" in await follower.stderr.readline()
+        await desk.run("keys", "replace", *statistician)
+        consent = await desk.run("trials", "consent", trial_id, "P02", "--form", "1", *site)
+        for step in ("enrol", "randomise"):
+            await desk.run("trials", step, trial_id, "P02", *site)
+
+        async def is_assigned() -> bool:
+            participants = await queries.people(desk.cluster.session(1), bytes.fromhex(trial_id))
+            return participants[bytes.fromhex(consent["participant"])].sealed is not None
+
+        assert await Retry(first_s=0.2, within_s=60).poll(is_assigned)
+        assert follower.returncode is None
+
+
+@pytest.mark.extended
+async def test_assign_keeps_following_when_the_signing_key_is_replaced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    variables = {}
+    async with LocalCluster(4, tmp_path / "study") as cluster:
+        desk = Desk(cluster, tmp_path)
+        for line in commands():
+            words = [variables.get(word.removeprefix("$"), word) for word in shlex.split(line)]
+            if words[0] == "echo":
+                (tmp_path / words[3]).write_text(f"{words[1]}\n")
+                continue
+            answer = await desk.run(*words[1:])
+            variables |= {name: answer[field] for name, field in NAMED.get(words[2], {}).items()}
+            if words[2] == "draw":
+                break
+        await assign_with_a_replaced_key(desk, variables["TRIAL"])
 
 
 async def test_the_readme_walkthrough_and_the_demo_run_on_a_cluster(

@@ -135,6 +135,14 @@ async def test_a_correction_shows_both_values_until_the_first_is_erased(practice
     assert [(part.value, part.previous_value) for part in shown_to_all(practice)] == [("2.8 mmol/L", "")]
 
 
+async def test_a_discharge_is_shown_with_its_own_time(practice):
+    practice.do(following.start, FAMILY_DOCTOR)
+    await practice.receive(stay(days_ago(2), "finished", end=NOW.isoformat()))
+    (discharge,) = (item for item in practice.items() if item.kind == "discharge")
+    (part,) = item_view(b"", discharge, discharge.parts, {}, "").parts
+    assert (part.time_ms, part.end_ms) == (NOW_MS - 2 * DAY_MS, NOW_MS)
+
+
 async def test_a_relabelled_result_returns_to_its_writer(practice):
     practice.do(following.start, FAMILY_DOCTOR)
     first = await practice.receive(result(NOW, 7.7, "HH"), author=PRACTICE)
