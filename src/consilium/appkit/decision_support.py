@@ -360,14 +360,9 @@ def _decoded(payload: bytes) -> dict[str, Any]:
 def _rewrite_references(
     resource: Resource, references_by_alias: Mapping[str, str], urns: UrnTargets, record_entry: RecordLine
 ) -> None:
-    pending_nodes: list[Any] = [resource]
-    while pending_nodes:
-        if isinstance(json_node := pending_nodes.pop(), dict):
-            reference = values.text(json_node.get("reference"))
-            if new_reference := references_by_alias.get(reference) or urns.resolve(
-                reference, [record_entry.bundle], record_entry.anchored_ms
-            ):
-                json_node["reference"] = new_reference
-            pending_nodes += json_node.values()
-        elif isinstance(json_node, list):
-            pending_nodes += json_node
+    for element in values.objects(resource):
+        reference = values.text(element.get("reference"))
+        if new_reference := references_by_alias.get(reference) or urns.resolve(
+            reference, [record_entry.bundle], record_entry.anchored_ms
+        ):
+            element["reference"] = new_reference

@@ -311,7 +311,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "possible_days",
         "split",
     ),
-    "values": ("parts", "resources", "text"),
+    "values": ("objects", "parts", "resources", "rewritten", "text"),
     "views": (
         "Budget",
         "Column",

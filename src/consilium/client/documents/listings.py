@@ -7,7 +7,7 @@ has a `size` and the URL `Binary/RECORD.0` instead. The record itself stays exac
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
@@ -16,6 +16,7 @@ import msgspec
 from consilium.client.crypto import stream
 from consilium.client.crypto.envelope import HEAD_BYTES_MAX, RESOURCE_TYPE_CHARS_MAX, HeaderFields
 from consilium.client.crypto.listing_types import LISTING_TYPE, TYPE_PREFIX
+from consilium.formats.fhir.values import objects
 
 WHOLE_BYTES_MAX: Final = 4 * 1024 * 1024
 """The largest envelope that is loaded with a chart."""
@@ -77,20 +78,9 @@ def parse_object(raw: bytes) -> dict[str, Any]:
     return value if isinstance(value, dict) else {}
 
 
-def objects_in(value: Any) -> Iterator[dict[str, Any]]:
-    """Yield the objects of a JSON value in document order."""
-    unvisited = [value]
-    while unvisited:
-        if isinstance(element := unvisited.pop(), dict):
-            yield element
-            unvisited += reversed(element.values())
-        elif isinstance(element, list):
-            unvisited += reversed(element)
-
-
 def files_in(record_id: bytes, resource: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
     """Return a resource's elements that have `data`, by the URL under which a listing names them."""
-    elements = (element for element in objects_in(resource) if isinstance(element.get("data"), str))
+    elements = (element for element in objects(resource) if isinstance(element.get("data"), str))
     return {f"Binary/{record_id.hex()}.{number}": element for number, element in enumerate(elements)}
 
 
@@ -153,7 +143,7 @@ def listed_resource(listing: bytes) -> bytes:
 def with_files(resource: Mapping[str, Any], files: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
     """Return a copy of a resource that has these files, from `files_in`, inline again."""
     restored = parse_object(_encoder.encode(resource))
-    for element in list(objects_in(restored)):
+    for element in list(objects(restored)):
         file = files.get(facts_of(element).source or str(element.get("url")))
         if file is not None and "data" not in element:
             for name in ("url", "size", "_data", "data"):

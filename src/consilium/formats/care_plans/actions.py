@@ -6,14 +6,14 @@ Source: FHIR R4 plandefinition.html, and its code systems for selection, require
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from consilium.formats.care_plans.durations import has_conflicting_unit, unsupported
 from consilium.formats.care_plans.timing import Remarks
 from consilium.formats.fhir import values
-from consilium.formats.fhir.values import Resource
+from consilium.formats.fhir.values import Resource, located_objects
 from consilium.ledger.errors import Refused
 
 ACTIVITIES_MAX: Final = 100
@@ -124,7 +124,7 @@ class Action:
 
 def read_actions(definition: Resource) -> Action:
     """Return the root of a valid definition. Raises Refused `care_plan.needs_cql` or `care_plan.unsupported`."""
-    elements = list(_objects(definition, "PlanDefinition"))
+    elements = [(path, element) for path, _, element in located_objects(definition, "PlanDefinition")]
     for path, element in elements:
         if "library" in element or "cql" in str(element.get("language")):
             raise Refused("care_plan.needs_cql", path)
@@ -231,13 +231,3 @@ def _select_children(group: Action, chosen: set[Action], omitted: set[Action]) -
 
 def _bad_selection(reason: str) -> Refused:
     return Refused("care_plan.selection", reason)
-
-
-def _objects(value: object, path: str) -> Iterator[tuple[str, Resource]]:
-    if isinstance(value, dict):
-        yield path, value
-        for name, child in value.items():
-            yield from _objects(child, f"{path}.{name}")
-    elif isinstance(value, list):
-        for index, child in enumerate(value):
-            yield from _objects(child, f"{path}[{index}]")

@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from consilium.formats.fhir.strict_json import read_json
-from consilium.formats.fhir.values import parts
+from consilium.formats.fhir.values import objects, parts
 from consilium.formats.fhir.xml import json_of
 from consilium.formats.input_limits import DEPTH_MAX, XML_DEPTH_MAX
 from consilium.ledger.errors import Refusal, Refused
@@ -226,12 +226,5 @@ def _path_prefix(path: str) -> str:
 
 
 def _references(value: Any) -> Iterator[dict[str, Any]]:
-    if isinstance(value, list):
-        for child in value:
-            yield from _references(child)
-    elif isinstance(value, dict):
-        if isinstance(value.get("reference"), str):
-            yield value
-        for name, child in value.items():
-            if name != "contained":
-                yield from _references(child)
+    elements = objects(value, skip=("contained",))
+    return (element for element in elements if isinstance(element.get("reference"), str))

@@ -5,7 +5,7 @@ Use `elements.Member` instead if a malformed element must be refused.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
 Resource = Mapping[str, Any]
@@ -47,18 +47,30 @@ def code(value: Any) -> set[str]:
     return {value} if isinstance(value, str) else {code_text for _, code_text in codes(value)}
 
 
-def references(resource: Resource) -> Iterator[tuple[str, str]]:
-    """Yield the type and id of each resource to which this one refers."""
-    unvisited: list[Any] = [resource]
+def objects(value: Any, skip: Collection[str] = ()) -> Iterator[dict[str, Any]]:
+    """Yield every JSON object in a value in document order, except those inside the elements that `skip` names."""
+    unvisited = [value]
     while unvisited:
-        element = unvisited.pop()
-        if isinstance(element, Mapping):
-            resource_type, slash, identifier = text(element.get("reference")).partition("/")
-            if slash:
-                yield resource_type, identifier
-            unvisited += element.values()
+        if isinstance(element := unvisited.pop(), dict):
+            yield element
+            children = (
+                [child for name, child in element.items() if name not in skip] if skip else element.values()
+            )
+            unvisited += reversed(children)
         elif isinstance(element, list):
-            unvisited += element
+            unvisited += reversed(element)
+
+
+def references(value: Any) -> Iterator[str]:
+    """Yield every literal reference in a value, in document order."""
+    return (target for element in objects(value) if isinstance(target := element.get("reference"), str))
+
+
+def rewritten(value: Any, rewrite: Callable[[Any], Any]) -> Any:
+    """Return a copy in which `rewrite` has replaced every object, list and primitive, starting with the innermost."""
+    if isinstance(value, dict):
+        return rewrite({name: rewritten(child, rewrite) for name, child in value.items()})
+    return rewrite([rewritten(child, rewrite) for child in value] if isinstance(value, list) else value)
 
 
 def named_objects(value: Any, name: str = "") -> Iterator[tuple[str, Mapping[str, Any]]]:
@@ -70,3 +82,17 @@ def named_objects(value: Any, name: str = "") -> Iterator[tuple[str, Mapping[str
     elif isinstance(value, list):
         for child in value:
             yield from named_objects(child, name)
+
+
+def located_objects(
+    value: Any, path: str, name: str = "", skip: Collection[str] = ()
+) -> Iterator[tuple[str, str, dict[str, Any]]]:
+    """Yield the same objects as `objects`, each after its path and the name of the element that holds it."""
+    if isinstance(value, dict):
+        yield path, name, value
+        for child_name, child in value.items():
+            if isinstance(child, dict | list) and child_name not in skip:
+                yield from located_objects(child, f"{path}.{child_name}", child_name, skip)
+    elif isinstance(value, list):
+        for index, child in enumerate(value):
+            yield from located_objects(child, f"{path}[{index}]", name, skip)

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from consilium.formats import dates
 from consilium.formats.fhir import values
-from consilium.formats.fhir.values import Resource
+from consilium.formats.fhir.values import Resource, objects
 from consilium.formats.terminology.quantities import Quantity
 from consilium.formats.terminology.truth import Truth
 
@@ -56,7 +56,9 @@ def occurred(resource: Resource) -> Truth:
         for status in _status_codes(element.get("code"))
     }
     is_negated = any(resource.get(name) is True for name in ("doNotPerform", "notGiven", "notDone"))
-    if resource.get("implicitRules") or _has_modifier_extension(resource):
+    if resource.get("implicitRules") or any(
+        element.get("modifierExtension") for element in objects(resource)
+    ):
         return Truth.NO if "entered-in-error" in status_sets[0] | status_sets[1] else Truth.UNKNOWN
     if is_negated or resource.get("taken") == "n" or any(statuses & _NEVER for statuses in status_sets):
         return Truth.NO
@@ -152,15 +154,3 @@ def _status_codes(status: Any) -> set[str]:
         values.text(concept.get("text")) for concept in values.parts(status)
     }
     return {_STATUS_BY_SNOMED_CODE.get(code, code.strip().casefold()) for code in codes if code}
-
-
-def _has_modifier_extension(resource: Resource) -> bool:
-    unvisited: list[Any] = [resource]
-    while unvisited:
-        if isinstance(element := unvisited.pop(), dict):
-            if element.get("modifierExtension"):
-                return True
-            unvisited += element.values()
-        elif isinstance(element, list):
-            unvisited += element
-    return False

@@ -8,13 +8,14 @@ Documents restricted by a security label or by law are not split, because that r
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
 import msgspec
 
 from consilium.contracts.kernel.classes import GENERAL
+from consilium.formats.fhir.values import references
 from consilium.ingest.classification.classifier import Classified, classify, is_withheld_by_label
 from consilium.ingest.classification.links import SourcedResource, is_document
 from consilium.ingest.classification.table import Table
@@ -93,22 +94,11 @@ def _embed_referenced(raw: bytes, own_reference: str, raw_by_reference: Mapping[
     needed_by_reference: dict[str, bytes] = {}
     unvisited_resources = [raw]
     while unvisited_resources:
-        for reference in _local_references(json.loads(unvisited_resources.pop())):
-            if reference in raw_by_reference and reference not in (own_reference, *needed_by_reference):
+        for reference in references(json.loads(unvisited_resources.pop())):
+            is_contained = reference.startswith("#") and reference in raw_by_reference
+            if is_contained and reference not in (own_reference, *needed_by_reference):
                 needed_by_reference[reference] = raw_by_reference[reference]
                 unvisited_resources.append(raw_by_reference[reference])
     if not needed_by_reference:
         return raw
     return b'{"contained":[' + b",".join(needed_by_reference.values()) + b"]," + raw.lstrip()[1:]
-
-
-def _local_references(value: Any) -> Iterable[str]:
-    if isinstance(value, list):
-        for child in value:
-            yield from _local_references(child)
-    elif isinstance(value, dict):
-        reference = value.get("reference")
-        if isinstance(reference, str) and reference.startswith("#"):
-            yield reference
-        for child in value.values():
-            yield from _local_references(child)

@@ -16,7 +16,7 @@ from threading import Lock
 from typing import Any, Final
 
 from consilium.client.crypto.part_tags import ORIGINAL_TITLE
-from consilium.formats.fhir.values import named_objects, parts
+from consilium.formats.fhir.values import named_objects, parts, rewritten
 from consilium.ingest.classification.file_text import (
     BUSY,
     TEXT_CHARS_MAX,
@@ -149,7 +149,8 @@ class LetterScreen:
             screening = Screening()
         elements = list(named_objects(letter))
         narratives = [read_markup(str(element["div"])) for _, element in elements if "div" in element]
-        texts = [text for text in texts_of(_without_content(letter), as_sent=True) if not is_timestamp(text)]
+        bare_letter = rewritten(letter, _without_content)
+        texts = [text for text in texts_of(bare_letter, as_sent=True) if not is_timestamp(text)]
         for text in filterfalse(is_plain, texts):
             screening.include(_screen_text(read_text(text)))
         texts = list(filter(is_plain, texts))
@@ -295,7 +296,7 @@ def _screen_text(file_text: FileText, *, is_prose: bool = True) -> Screening:
 
 
 def _without_content(value: Any) -> Any:
-    """Return a copy without files and narratives, which have readers of their own."""
-    if isinstance(value, dict):
-        return {name: _without_content(child) for name, child in value.items() if name not in ("data", "div")}
-    return [_without_content(child) for child in value] if isinstance(value, list) else value
+    """Remove an object's file and narrative, which have readers of their own."""
+    if not isinstance(value, dict):
+        return value
+    return {name: child for name, child in value.items() if name not in ("data", "div")}

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from consilium.formats.fhir.code_systems import KNOWN, STRUCTURED, plain_system
+from consilium.formats.fhir.values import objects, parts
 from consilium.ingest.classification.classifier import DIAGNOSED, Classified
 from consilium.ingest.classification.table import Table
 
@@ -80,21 +81,12 @@ class Survey:
 
 
 def _codings(value: Any) -> Iterator[Coded]:
-    if isinstance(value, list):
-        for child in value:
-            yield from _codings(child)
-    elif isinstance(value, dict):
-        codings = value.get("coding")
-        if isinstance(codings, list):
-            has_display = bool(value.get("text")) or any(
-                isinstance(coding, dict) and coding.get("display") for coding in codings
-            )
-            for coding in codings:
-                if isinstance(coding, dict) and _is_coding(coding):
-                    yield Coded(coding["system"], coding["code"], has_display)
-        for name, child in value.items():
-            if isinstance(child, dict | list) and name not in _SKIPPED_ELEMENTS:
-                yield from _codings(child)
+    for element in objects(value, skip=_SKIPPED_ELEMENTS):
+        if isinstance(element.get("coding"), list):
+            codings = parts(element["coding"])
+            has_display = bool(element.get("text")) or any(coding.get("display") for coding in codings)
+            for coding in filter(_is_coding, codings):
+                yield Coded(coding["system"], coding["code"], has_display)
 
 
 def _is_coding(json_object: Mapping[str, Any]) -> bool:

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from consilium.formats.fhir.definitions import resource_types
+from consilium.formats.fhir.values import located_objects
 from consilium.ingest.validation.structure import Findings, FoundReference
 
 if TYPE_CHECKING:
@@ -108,7 +109,7 @@ def r4b_findings(resource: Mapping[str, Any]) -> Findings:
     remarks = [("resourceType", f"{resource_type} is a resource of R4B, which R4 does not have")]
     return Findings(
         remarks=remarks,
-        references=list(_references(resource, resource_type, resource_type)),
+        references=list(_references(resource, resource_type)),
         resource_types={resource_type},
     )
 
@@ -133,14 +134,8 @@ def _model(release: str, resource_type: str) -> type[BaseModel] | None:
     return model
 
 
-def _references(value: Any, path: str, member: str) -> Iterator[FoundReference]:
+def _references(resource: Any, resource_type: str) -> Iterator[FoundReference]:
     """Yield all references in a resource whose type has no R4 definition."""
-    if isinstance(value, list):
-        for position, child in enumerate(value):
-            yield from _references(child, f"{path}[{position}]", member)
-    elif isinstance(value, dict):
-        if isinstance(value.get("reference"), str):
-            yield FoundReference(path, member, "", value, frozenset())
-        for name, child in value.items():
-            if isinstance(child, dict | list) and name != "contained":
-                yield from _references(child, f"{path}.{name}", name)
+    for path, member, element in located_objects(resource, resource_type, resource_type, skip=("contained",)):
+        if isinstance(element.get("reference"), str):
+            yield FoundReference(path, member, "", element, frozenset())

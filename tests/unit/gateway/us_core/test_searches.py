@@ -154,8 +154,8 @@ async def test_each_resource_is_read_whole_and_its_references_resolve(client):
         served = await client.endpoint.get(address)
         assert set(served) == {*written, "meta"}
         assert "profile" not in served["meta"]
-        expected = [client.ids["/".join(one)] for one in references(written)]
-        assert sorted("/".join(one) for one in references(served)) == sorted(expected)
+        expected = [client.ids[reference] for reference in references(written) if "/" in reference]
+        assert sorted(reference for reference in references(served) if "/" in reference) == sorted(expected)
         if written["id"] == "example":
             assert await client.endpoint.get(f"{address}/_history/1") == served
             assert (await client.endpoint.get(f"{address}/_history"))["entry"][0]["resource"] == served

@@ -28,6 +28,7 @@ from consilium.formats import (
     recognition,
     strict,
     typed_dates,
+    values,
 )
 from consilium.ledger.api import Refused
 
@@ -288,12 +289,6 @@ def words(concept: Member) -> frozenset[str]:
 
 def _currencies(value: Any) -> Iterator[str]:
     """Yield the currency of each amount in a resource, ignoring contained resources."""
-    if isinstance(value, list):
-        for child in value:
-            yield from _currencies(child)
-    elif isinstance(value, dict):
-        if isinstance(value.get("currency"), str) and value["currency"].strip():
-            yield value["currency"].strip()
-        for name, child in value.items():
-            if name != "contained":
-                yield from _currencies(child)
+    for element in values.objects(value, skip=("contained",)):
+        if currency := values.text(element.get("currency")).strip():
+            yield currency

@@ -6,7 +6,7 @@ The ledger does not parse listings, so readers apply the same checks as the publ
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 from zoneinfo import ZoneInfo
@@ -15,7 +15,7 @@ from consilium.appkit import fhir_problems
 from consilium.applications.directory.contract import LISTING_BYTES_MAX
 from consilium.applications.directory.errors import BAD_LISTING
 from consilium.client import IDENTITY_SYSTEM
-from consilium.formats import code_systems, money, parts, read_json, strict, terminology
+from consilium.formats import code_systems, money, parts, read_json, strict, terminology, values
 from consilium.ledger.api import Refused
 
 TYPES: Final = (
@@ -124,7 +124,7 @@ def _validate_entry(entry: Any) -> Resource:
     if problems := fhir_problems(resource):
         raise BAD_LISTING(problems[0])
     if unsupported_keys := {"contained", "implicitRules", "modifierExtension"}.intersection(
-        _nested_keys(resource)
+        key for element in values.objects(resource) for key in element
     ):
         raise BAD_LISTING(f"`{min(unsupported_keys)}` is not supported")
     resource.setdefault("id", str(entry.get("fullUrl", "")).removeprefix("urn:uuid:").rpartition("/")[2])
@@ -148,33 +148,19 @@ def missing_contact_details(location: Resource) -> list[str]:
     return [element for element in ("name", "address", "telecom") if not location.get(element)]
 
 
-def _nested_keys(json_value: Any) -> Iterator[str]:
-    if isinstance(json_value, dict):
-        yield from json_value
-    for child in (
-        json_value.values()
-        if isinstance(json_value, dict)
-        else json_value
-        if isinstance(json_value, list)
-        else ()
-    ):
-        yield from _nested_keys(child)
-
-
 def with_references(json_value: Any, map_reference: Callable[[str], str | None]) -> Any:
     """Return a copy of a JSON value in which `map_reference` has replaced each FHIR reference.
 
     If it returns None, the Reference is replaced by the text "Not listed".
     """
-    if isinstance(json_value, list):
-        return [with_references(child, map_reference) for child in json_value]
-    if not isinstance(json_value, dict):
-        return json_value
-    copy = {key: with_references(child, map_reference) for key, child in json_value.items()}
-    if not isinstance(json_value.get("reference"), str):
-        return copy
-    new_reference = map_reference(json_value["reference"])
-    return {"display": "Not listed"} if new_reference is None else copy | {"reference": new_reference}
+
+    def with_reference(element: Any) -> Any:
+        if not isinstance(element, dict) or not isinstance(element.get("reference"), str):
+            return element
+        new_reference = map_reference(element["reference"])
+        return {"display": "Not listed"} if new_reference is None else element | {"reference": new_reference}
+
+    return values.rewritten(json_value, with_reference)
 
 
 def reference_to(resource: Mapping[str, Any]) -> str:

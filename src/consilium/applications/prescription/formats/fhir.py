@@ -686,18 +686,12 @@ def _as_list(value: Any) -> list[Any]:
 
 def _markers(json_value: Any) -> Iterator[str]:
     """Yield each coding as `system|code`, and the URL of each extension whose value is true."""
-    if isinstance(json_value, list):
-        for child in json_value:
-            yield from _markers(child)
-    elif isinstance(json_value, dict):
-        if isinstance(json_value.get("code"), str):
-            yield f"{json_value.get('system') or ''}|{json_value['code']}"
-        url, inner_extensions = json_value.get("url"), _as_list(json_value.get("extension"))
+    for element in values.objects(json_value):
+        if isinstance(element.get("code"), str):
+            yield f"{element.get('system') or ''}|{element['code']}"
+        url, inner_extensions = element.get("url"), _as_list(element.get("extension"))
         if isinstance(url, str) and any(
             isinstance(extension, dict) and extension.get("valueBoolean") is True
-            for extension in (json_value, *inner_extensions)
+            for extension in (element, *inner_extensions)
         ):
             yield url
-        for child in json_value.values():
-            if isinstance(child, dict | list):
-                yield from _markers(child)

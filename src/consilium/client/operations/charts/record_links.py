@@ -17,9 +17,10 @@ from consilium.client.continuations import chain_from
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.crypto.listing_types import described_type
 from consilium.client.crypto.part_tags import ORIGINAL_TITLE as ORIGINAL_TITLE
-from consilium.client.documents.listings import objects_in, parse_object
+from consilium.client.documents.listings import parse_object
 from consilium.client.operations.network.history import RecordLine
 from consilium.formats.fhir.letters import original_of
+from consilium.formats.fhir.values import objects
 
 _FILE_URL: Final = re.compile(r"urn:(uuid|oid):.+|(.*/)?Binary/(?![0-9a-f]{32}\.)[^/]+")
 _MENTIONED_URL: Final = re.compile(rf"{_FILE_URL.pattern}|(.*/)?Specimen/[^/]+")
@@ -174,7 +175,7 @@ class ChartLinks:
 
 
 def _texts(value: Any, *keys: str) -> list[str]:
-    members = (element.get(key) for element in objects_in(value) for key in keys)
+    members = (element.get(key) for element in objects(value) for key in keys)
     return [member for member in members if isinstance(member, str)]
 
 

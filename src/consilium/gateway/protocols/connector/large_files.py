@@ -21,6 +21,7 @@ from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.database import Database
+from consilium.formats.fhir.values import objects
 from consilium.gateway.shared.files.storing import Content, ContentStore
 from consilium.ingest.classification.imaging import security_labels
 from consilium.ingest.classification.institution_table import table_of
@@ -133,7 +134,7 @@ class LargeFiles:
 def _take_files(resource: dict[str, Any], patient_reference: str) -> list[_File]:
     """Replace a resource's larger inline files by references to Binaries, and return them. This is CPU-heavy."""
     files = []
-    for element in list(listings.objects_in(resource)):
+    for element in list(objects(resource)):
         data, media_type = element.get("data"), element.get("contentType")
         if (
             not isinstance(data, str)

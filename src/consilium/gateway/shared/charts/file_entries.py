@@ -9,6 +9,7 @@ from typing import Any, Final
 import msgspec
 
 from consilium.client.documents import listings
+from consilium.formats.fhir.values import objects
 from consilium.formats.us_core.missing_data import unknown
 from consilium.gateway.shared.charts.chart import Entry
 
@@ -51,7 +52,7 @@ def file_documents(entries: Sequence[Entry], older_versions: Iterable[Entry]) ->
         if entry.type == "Binary" and (title := listings.facts_of(entry.resource).title)
     }
     for owner in (*entries, *older_versions) if binaries else ():
-        for element in listings.objects_in(owner.resource) if owner.type in OWNER_TYPES else ():
+        for element in objects(owner.resource) if owner.type in OWNER_TYPES else ():
             binaries.pop("/".join(str(element.get("url")).partition("/_history")[0].split("/")[-2:]), None)
     for url, (binary, title) in binaries.items():
         size = listings.facts_of(binary.resource).size

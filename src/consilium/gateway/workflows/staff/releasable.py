@@ -12,6 +12,7 @@ from collections.abc import Collection
 from typing import Any, Final
 
 from consilium.contracts.kernel.classes import GENERAL
+from consilium.formats.fhir.values import rewritten
 from consilium.gateway.shared.charts.chart import Entry, OpenChart
 from consilium.gateway.shared.charts.file_entries import is_plain_file
 from consilium.ingest.classification.classifier import SourcedResource, classify
@@ -46,7 +47,10 @@ def releasable_documents(
 
     relabelled_resources = [
         SourcedResource(
-            None, _without_pdf({**entry.resource, "meta": label} if is_candidate(entry) else entry.resource)
+            None,
+            rewritten(
+                {**entry.resource, "meta": label} if is_candidate(entry) else entry.resource, _without_pdf
+            ),
         )
         for entry in restricted_entries
     ]
@@ -60,9 +64,5 @@ def releasable_documents(
 
 
 def _without_pdf(value: Any) -> Any:
-    """Return a copy with empty PDF files, because reading them would delay every opening of the chart."""
-    if isinstance(value, dict):
-        return {name: _without_pdf(child) for name, child in value.items()}
-    if isinstance(value, list):
-        return [_without_pdf(child) for child in value]
+    """Replace a PDF file with an empty one, because reading it would delay every opening of the chart."""
     return "" if isinstance(value, str) and value.startswith(_PDF_START) else value

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
+from functools import partial
 from typing import Any, Final
 from xml.etree.ElementTree import Element
 
 import msgspec
 
+from consilium.formats.fhir.values import rewritten
 from consilium.formats.us_core import blood_pressure
 from consilium.ingest.readers.cda.builder import Builder
 from consilium.ingest.readers.converted import Json
@@ -40,7 +42,7 @@ def final_resources(builder: Builder, quotations: Mapping[int, Sequence[Quotatio
     for position, converted in resources.items():
         if joined_urls and converted.place in _LISTING_TYPES:
             resources[position] = _with_content(
-                converted, _without(_decoder.decode(converted.raw), joined_urls)
+                converted, rewritten(_decoder.decode(converted.raw), partial(_without, urls=joined_urls))
             )
     return [marked(converted, quotations.get(position, ())) for position, converted in resources.items()]
 
@@ -50,13 +52,9 @@ def _with_content(converted: Resource, fields: Json) -> Resource:
 
 
 def _without(value: Any, urls: set[str | None]) -> Any:
-    """Remove the references to these URLs from a resource's lists."""
-    if isinstance(value, dict):
-        return {name: _without(member, urls) for name, member in value.items()}
+    """Remove the references to these URLs from a list. Return any other value unchanged."""
     if not isinstance(value, list):
         return value
     return [
-        _without(member, urls)
-        for member in value
-        if not (isinstance(member, dict) and member.get("reference", "") in urls)
+        member for member in value if not (isinstance(member, dict) and member.get("reference", "") in urls)
     ]

@@ -237,7 +237,8 @@ def _with_referenced(chart: OpenChart, shown_entries: Iterable[Entry]) -> list[E
     entries_by_key = {(shown_entry.type, shown_entry.id): shown_entry for shown_entry in shown_entries}
     pending_entries = list(entries_by_key.values())
     while pending_entries:
-        for resource_key in references(pending_entries.pop().resource):
+        for reference in reversed(list(references(pending_entries.pop().resource))):
+            resource_key = reference.partition("/")[::2]
             referenced_entry = (
                 chart.find(*resource_key)
                 if resource_key[0] in _INCLUDED_TYPES and resource_key not in entries_by_key
