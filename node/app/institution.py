@@ -153,6 +153,33 @@ class Institution:
             metrics=metrics,
             clock_ms=resources.clock,
         )
+        self._build_private_data(resources, peers, peer_capabilities, freshness, next_block)
+        metrics.letters(lambda: self._private_data_index.totals)
+        self.oversight = Oversight(
+            key=node_public_key,
+            tip=lambda: store.tip,
+            state=lambda: store.state,
+            validators=lambda: executor.context.validators,
+            reaches_quorum=lambda: reaches_quorum(executor, node_public_key, peers.connected()),
+            summary_service=self._summaries,
+            submitter=submitter,
+            on_alarms=metrics.emergencies.record_alarms,
+        )
+        self._build_patient_services(resources, submitter, metrics, is_fetching_events)
+        self.applications = ApplicationJobs(
+            NodeContext(lambda: store.state, resources.clock, None if submitter is None else submitter.submit)
+        )
+
+    def _build_private_data(
+        self,
+        resources: NodeResources,
+        peers: Peers,
+        peer_capabilities: Callable[[bytes], str],
+        freshness: Freshness,
+        next_block: Callable[[], asyncio.Event],
+    ) -> None:
+        """Build the services that store, forward, expire and repair private data."""
+        config, store, executor = self._config, self._chain, resources.executor
         self._private_data_index = resources.custody.letters
         private_data_service = PrivateDataService(
             chain_id=store.chain_id,
@@ -180,7 +207,7 @@ class Institution:
             is_current=lambda: self.custody.current,
         )
         self.private_data_repair = PrivateDataRepair(
-            node_key=node_public_key,
+            node_key=resources.key.public,
             service=private_data_service,
             sweep=self._private_data_sweep,
             index=self._private_data_index,
@@ -191,17 +218,16 @@ class Institution:
             },
             is_current=lambda: self.custody.current,
         )
-        metrics.letters(lambda: self._private_data_index.totals)
-        self.oversight = Oversight(
-            key=node_public_key,
-            tip=lambda: store.tip,
-            state=lambda: store.state,
-            validators=lambda: executor.context.validators,
-            reaches_quorum=lambda: reaches_quorum(executor, node_public_key, peers.connected()),
-            summary_service=self._summaries,
-            submitter=submitter,
-            on_alarms=metrics.emergencies.record_alarms,
-        )
+
+    def _build_patient_services(
+        self,
+        resources: NodeResources,
+        submitter: Submitter | None,
+        metrics: Metrics,
+        is_fetching_events: Callable[[], bool],
+    ) -> None:
+        """Build the log of local reads, and the patients' services and the staff directory, which use it."""
+        config, store = self._config, self._chain
         self.own_records: LocalReadService | None = None
         self._committer: ReadingsCommitter | None = None
         if resources.wallet is not None and submitter is not None:
@@ -258,10 +284,6 @@ class Institution:
                 state=lambda: store.state,
                 clock=resources.clock,
             )
-
-        self.applications = ApplicationJobs(
-            NodeContext(lambda: store.state, resources.clock, None if submitter is None else submitter.submit)
-        )
         self.staff: StaffDirectory | None = None
         if resources.wallet is not None:
             self.staff = StaffDirectory(

@@ -132,29 +132,8 @@ class Services:
         )
         self.custody = self.institution.custody
         self.custody.is_cut_off = lambda: self.quorum_watch.is_cut_off
-        self.backups = BackupService(
-            config,
-            resources.stores,
-            self.institution.database,
-            resources.executor.store,
-            self.custody.holds_share,
-        )
-        self.housekeeper = Housekeeper(
-            store,
-            resources.stores.chain,
-            config.data_dir,
-            config.storage.keep_blocks,
-            lambda: resources.vault_disk.failure or resources.shares_disk.failure,
-            config.storage.write_buffer_bytes,
-        )
+        self._build_storage_services(config)
         wallet, database = resources.wallet, self.institution.database
-        self.encryption = (
-            None
-            if wallet is None or database is None
-            else StorageEncryption(
-                config, wallet, resources.encrypted_stores, resources.custody.vault, database
-            )
-        )
         self.restrictions: PendingRestrictions | None = None
         if wallet is not None and database is not None:
             self.restrictions = PendingRestrictions(
@@ -170,8 +149,6 @@ class Services:
             kernel.submissions.is_pending = self.restrictions.is_pending
         self.expiry = ExpiryWatch(current_config, store, validators, institution_id)
         self.licences = LicenceWatch(store, validators, members.all_names)
-        self.erasure_backlog = ErasureBacklog(store)
-        self.checkpoints = Publisher(config, store, resources.clock)
         self.signed_entries = SignedEntries(
             resources.key, store, kernel.peers, lambda: kernel.waiters.next_block
         )
@@ -183,6 +160,35 @@ class Services:
             mesh.about_peer,
             lambda: validators().validators,
             config.node.require_hybrid_calls,
+        )
+
+    def _build_storage_services(self, config: Config) -> None:
+        """Build the services that back up, watch, prune and encrypt the node's stores, and publish checkpoints."""
+        resources, store = self._resources, self._resources.executor.store
+        self.backups = BackupService(
+            config,
+            resources.stores,
+            self.institution.database,
+            resources.executor.store,
+            self.custody.holds_share,
+        )
+        self.erasure_backlog = ErasureBacklog(store)
+        self.checkpoints = Publisher(config, store, resources.clock)
+        self.housekeeper = Housekeeper(
+            store,
+            resources.stores.chain,
+            config.data_dir,
+            config.storage.keep_blocks,
+            lambda: resources.vault_disk.failure or resources.shares_disk.failure,
+            config.storage.write_buffer_bytes,
+        )
+        wallet, database = resources.wallet, self.institution.database
+        self.encryption = (
+            None
+            if wallet is None or database is None
+            else StorageEncryption(
+                config, wallet, resources.encrypted_stores, resources.custody.vault, database
+            )
         )
 
     def jobs(self) -> list[BackgroundJob]:

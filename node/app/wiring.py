@@ -21,7 +21,7 @@ from consilium.config.sections import HISTORY_FILE
 from consilium.config.strict import require_safe_node
 from consilium.ledger.errors import InvariantBroken
 from consilium.node.app.dispatch import build_mesh, dispatch
-from consilium.node.app.kernel import build_kernel
+from consilium.node.app.kernel import Kernel
 from consilium.node.app.listeners import build_listeners
 from consilium.node.app.members import Members
 from consilium.node.app.monitoring import (
@@ -101,7 +101,7 @@ class _Node:
         self._metrics = metrics = Metrics()
         self._members = members = Members(config, resources)
         mesh = build_mesh(mesh_type, config, resources, members, self._receive)
-        self._kernel = kernel = build_kernel(
+        self._kernel = kernel = Kernel(
             config,
             resources,
             mesh,

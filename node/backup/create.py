@@ -154,11 +154,7 @@ def _take_backup(
         owners = Owners(database, node_stores.chain, node_stores.vault, node_stores.shares)
         earlier_backups = repository.backups()
         status = read_status(config.data_dir)
-        last_manifest = (
-            repository.read_intact(manifest_name(earlier_backups[-1]), Manifest, {})
-            if earlier_backups
-            else None
-        )
+        last_manifest = _last_manifest(repository, earlier_backups)
         intact_packs = {*repository.target.names(PACKS)} - {*status.damaged}
         with ExitStack() as stack:
             index = stack.enter_context(closing(open_index(workspace(config) / "index")))
@@ -184,9 +180,8 @@ def _take_backup(
             with journal_lock(config):  # No later segment may hold values that are older than the snapshot.
                 journal_segment = shipper.ship(always_writes_head=True)
                 shipper.record_caches()
-                memory.note_rows(
-                    journal_segment, (), has_gap=False
-                )  # A gap belongs to the log that ends here.
+                # A gap belongs to the log that ends here.
+                memory.note_rows(journal_segment, (), has_gap=False)
                 row_changes = Changes(memory.rows, workspace(config), has_baseline=bool(inherited_packs))
                 snapshot_stack = stack.enter_context(ExitStack())
                 snapshot = snapshot_stack.enter_context(database.read())
@@ -248,17 +243,23 @@ def _take_backup(
         warning = _delete_old_versions(repository, used_packs)
         baseline.manifest = manifest
         memory.baseline = baseline
-        return {
-            "backup": backup_number,
-            "time_ms": time_ms,
-            "height": height,
-            "items": sum(int.from_bytes(pack_use.live).bit_count() for pack_use in packs),
-            "items_compared": writer.items,
-            "items_written": writer.written,
-            "bytes_written": repository.written_bytes,
-            "expired": expired_backups,
-            "warning": warning,
-        }
+        return _summary(manifest, writer, repository) | {"expired": expired_backups, "warning": warning}
+
+
+def _last_manifest(repository: Repository, backups: Sequence[int]) -> Manifest | None:
+    return repository.read_intact(manifest_name(backups[-1]), Manifest, {}) if backups else None
+
+
+def _summary(manifest: Manifest, writer: PackWriter, repository: Repository) -> dict[str, Any]:
+    return {
+        "backup": manifest.id,
+        "time_ms": manifest.time_ms,
+        "height": manifest.height,
+        "items": sum(int.from_bytes(pack_use.live).bit_count() for pack_use in manifest.packs),
+        "items_compared": writer.items,
+        "items_written": writer.written,
+        "bytes_written": repository.written_bytes,
+    }
 
 
 def delete_backup(config: Config, backup_number: int) -> str:

@@ -205,25 +205,37 @@ class Custody:
             metrics.register_unattested(self.custodian, lambda: self.unattested, clock_ms)
         self._repair: Repair | None = None
         if wallet is not None and submitter is not None:
-            self._repair = Repair(
-                wallet=wallet,
-                chain=lost_erasures.chain_for_repair,
-                shares=stores.shares,
-                vault=self.vault,
-                peers=peers,
-                validators=lambda: executor.context.validators,
-                submitter=submitter,
-                is_current=lambda: self.current,
-                confirm=freshness.confirm,
-                cache=share_cache,
-                is_lost=self._replicator.repair.is_lost,
-                policy=limits.repair,
-            )
-            metrics.repair(self.repair_status)
+            self._build_repair(wallet, submitter, executor, stores, peers, share_cache, limits.repair)
         if submitter is not None:
             self._release_reporter = ReleaseReporter(
                 stores.releases, submitter, clock_ms, on_attested=metrics.attested
             )
+
+    def _build_repair(
+        self,
+        wallet: Wallet,
+        submitter: InstitutionSubmitter,
+        executor: Executor,
+        stores: CustodyStores,
+        peers: Peers,
+        share_cache: ShareCache,
+        policy: RepairPolicy,
+    ) -> None:
+        self._repair = Repair(
+            wallet=wallet,
+            chain=self.lost_erasures.chain_for_repair,
+            shares=stores.shares,
+            vault=self.vault,
+            peers=peers,
+            validators=lambda: executor.context.validators,
+            submitter=submitter,
+            is_current=lambda: self.current,
+            confirm=self._freshness.confirm,
+            cache=share_cache,
+            is_lost=self._replicator.repair.is_lost,
+            policy=policy,
+        )
+        self._metrics.repair(self.repair_status)
 
     @property
     def current(self) -> bool:

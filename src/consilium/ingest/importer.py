@@ -134,16 +134,7 @@ async def import_bundle(
     prepared = with_record_ids(
         await asyncio.to_thread(prepare, parsed_bundle, table, author, earlier, obeys=node is not None)
     )
-    patient_session = Session(session.rpc, session.genesis, patient, clock_ms=lambda: session.clock_ms)
-    if save is None and await session.state(charts.PATIENTS, patient.identity) is None:
-        detail = (
-            f"patient {patient.identity.hex()} has no compartments yet: pass `save` to store their new "
-            "secrets"
-        )
-        raise Refused("records.unknown_compartment", detail)
-    other_custodians = await _other_institutions(session, custodians)
-    await _enrol_and_open(session, patient_session, save or _keep_nothing, other_custodians)
-    await writing.invite(patient_session, session.identity)
+    other_custodians = await _open_chart(session, patient, custodians, save)
     class_map = await records.class_map_from(session, patient)
 
     async def open_account() -> ClassMap:
@@ -182,10 +173,8 @@ async def import_bundle(
         if earlier_lines and await _has_sensitive_records(session, patient.identity):
             protection = await protect_chart(session, patient.identity, class_map, table, earlier or {})
     else:
-        from consilium.ingest.shared_chart import (
-            ProgramImport,
-            import_through_node,
-        )  # It loads the database layer.
+        # This module loads the database layer.
+        from consilium.ingest.shared_chart import ProgramImport, import_through_node
 
         program_import = ProgramImport(
             bundle,
@@ -336,6 +325,23 @@ async def _enrol_and_open(
 
 def _keep_nothing(_: Wallet) -> None:
     """Do nothing. An existing patient gets no new secrets to save."""
+
+
+async def _open_chart(
+    session: Session, patient: Wallet, custodians: Sequence[RpcClient], save: Callable[[Wallet], None] | None
+) -> dict[bytes, RpcClient]:
+    """Enrol a new patient, let the institution write to her chart, and return the other custodians."""
+    patient_session = Session(session.rpc, session.genesis, patient, clock_ms=lambda: session.clock_ms)
+    if save is None and await session.state(charts.PATIENTS, patient.identity) is None:
+        detail = (
+            f"patient {patient.identity.hex()} has no compartments yet: pass `save` to store their new "
+            "secrets"
+        )
+        raise Refused("records.unknown_compartment", detail)
+    other_custodians = await _other_institutions(session, custodians)
+    await _enrol_and_open(session, patient_session, save or _keep_nothing, other_custodians)
+    await writing.invite(patient_session, session.identity)
+    return other_custodians
 
 
 async def _other_institutions(session: Session, custodians: Sequence[RpcClient]) -> dict[bytes, RpcClient]:

@@ -11,7 +11,7 @@ import typer
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identity_id, optional_passphrase
+from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.lazy_imports import fast_imports
 from consilium.appkit.cli.output import Report, example
 from consilium.appkit.cli.parameters import argument, option, variant
@@ -22,7 +22,7 @@ from consilium.cli.context.institutions import AgreeingParty
 from consilium.cli.context.nodes import target
 
 if TYPE_CHECKING:
-    from consilium.ingest import intake
+    pass
 
 NEW_PATIENT: Final = "new"
 EXAMPLE: Final = example(
@@ -134,20 +134,7 @@ def import_(
 
     Exit status 2 means that a file is invalid or its patient cannot be determined.
     """
-    if patient_wallet is not None and (patients is not None or patient is not None):
-        raise typer.BadParameter(
-            "--patient-wallet already identifies the patient: leave --patients and --patient out"
-        )
-    if not check and patient_wallet is None and patients is None and patient in (None, NEW_PATIENT):
-        raise typer.BadParameter(
-            "specify the patient: --patients DIR finds or creates accounts by medical record number, "
-            "--patient-wallet FILE is a patient's own wallet, and --patient ID is an account whose wallet "
-            "is elsewhere"
-        )
-    if confirm_person is not None and not confirm_person.strip():
-        raise typer.BadParameter(
-            "--confirm-person needs a reason: how do you know that it is the same person?"
-        )
+    _check_patient_options(patient_wallet, patients, patient, confirm_person, check=check)
     needs_single_patient = confirm_person is not None or patient == NEW_PATIENT
     if len(files) > 1 and needs_single_patient:
         raise _single_patient_error()
@@ -159,7 +146,6 @@ def import_(
         from consilium.cli.records.import_results import ImportResults
         from consilium.cli.records.import_workers import Importer, WorkerSetup
         from consilium.client.operations.charts.export_verification import is_export
-        from consilium.ingest import intake
         from consilium.ingest.classification.institution_table import table_of
         from consilium.ingest.matching.patient_matching import OperatorChoice
         from consilium.runtime.workers import worker_processes
@@ -197,16 +183,9 @@ def import_(
 
             class_check.report_classification(report, node_target, institution, journal, parts)
             return
-        accounts: intake.Accounts | intake.ExternalAccount
-        open_accounts = None
-        if patient_wallet is not None:
-            accounts, account_id = import_run.account_at(patient_wallet, passphrase_file)
-        elif patients is None and account_id is not None:
-            accounts = intake.ExternalAccount(account_id)
-        else:
-            folder, passphrase = patients or Path(), optional_passphrase(passphrase_file)
-            accounts = import_run.accounts_in(folder, journal, passphrase)
-            open_accounts = import_run.accounts_opener(folder, journal, passphrase)
+        accounts, account_id, open_accounts = import_run.chosen_accounts(
+            journal, patient_wallet, patients, account_id, passphrase_file
+        )
         operator_choice = OperatorChoice(
             account_id, new=patient == NEW_PATIENT, reason=(confirm_person or "").strip()
         )
@@ -250,6 +229,31 @@ def import_(
                 for result_json in import_report.import_results(input_files, result_values)
             ),
             lambda console: import_run.show_imported_files(import_results, console),
+        )
+
+
+def _check_patient_options(
+    patient_wallet: Path | None,
+    patients: Path | None,
+    patient: str | None,
+    confirm_person: str | None,
+    *,
+    check: bool,
+) -> None:
+    """Check that the options identify the patient in exactly one way."""
+    if patient_wallet is not None and (patients is not None or patient is not None):
+        raise typer.BadParameter(
+            "--patient-wallet already identifies the patient: leave --patients and --patient out"
+        )
+    if not check and patient_wallet is None and patients is None and patient in (None, NEW_PATIENT):
+        raise typer.BadParameter(
+            "specify the patient: --patients DIR finds or creates accounts by medical record number, "
+            "--patient-wallet FILE is a patient's own wallet, and --patient ID is an account whose wallet "
+            "is elsewhere"
+        )
+    if confirm_person is not None and not confirm_person.strip():
+        raise typer.BadParameter(
+            "--confirm-person needs a reason: how do you know that it is the same person?"
         )
 
 

@@ -42,6 +42,7 @@ from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest import bulk, load_quota
 from consilium.ingest.intake import (
     Accounts,
+    ExternalAccount,
     FileImportResult,
     FolderAccounts,
     Intake,
@@ -73,6 +74,22 @@ def open_journal(node: Target, institution: Wallet) -> Iterator[IntakeJournal]:
         raise Refused("cli.bad_value", f"{node.url}: give the node's folder instead")
     with open_database(node.config, institution) as database:
         yield IntakeJournal(database)
+
+
+def chosen_accounts(
+    journal: IntakeJournal,
+    patient_wallet: Path | None,
+    patients: Path | None,
+    account_id: bytes | None,
+    passphrase_file: Path | None,
+) -> tuple[Accounts | ExternalAccount, bytes | None, Callable[[IntakeJournal], Accounts] | None]:
+    """Return the accounts that the options name, the chosen account's id, and the workers' `accounts_opener`."""
+    if patient_wallet is not None:
+        return *account_at(patient_wallet, passphrase_file), None
+    if patients is None and account_id is not None:
+        return ExternalAccount(account_id), account_id, None
+    folder, passphrase = patients or Path(), inputs.optional_passphrase(passphrase_file)
+    return accounts_in(folder, journal, passphrase), account_id, accounts_opener(folder, journal, passphrase)
 
 
 def accounts_in(folder: Path, journal: IntakeJournal, passphrase: str | None) -> Accounts:

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import signal
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -41,7 +41,7 @@ from consilium.gateway.protocols.bulk.match.network_match import ReachableInstit
 from consilium.gateway.protocols.bulk.wiring import Hospital
 from consilium.gateway.protocols.patient_apps.routes import PortalApps, portal_url
 from consilium.gateway.protocols.rest.authentication import TokenResolver
-from consilium.gateway.protocols.smart.wiring import open_smart_server
+from consilium.gateway.protocols.smart.wiring import Smart, open_smart_server
 from consilium.gateway.shared.core.requester import FhirRequester
 from consilium.gateway.shared.core.subscribers import Subscribers
 from consilium.ingest.matching.journal import IntakeJournal
@@ -196,25 +196,8 @@ async def run_endpoint(
             smart = None
             announcement["token"] = authenticator.token
         else:
-            on_staff_login = (
-                partial(new_staff.announce, connection.database)
-                if section.node
-                else partial(note_login, config.folder)
-            )
             smart = await stack.enter_async_context(
-                open_smart_server(
-                    _login(config),
-                    institution,
-                    hospital,
-                    await asyncio.to_thread(StaffRoles, hospital.database, config.login.group_roles),
-                    fhir=url,
-                    host=section.host,
-                    pages=_pages(config),
-                    on_enrolled=on_staff_login,
-                    patient_apps=partial(PortalApps, institution, portal),
-                    declared=plugins.routes(),
-                    outbound=outbound_of(config),
-                )
+                await _smart_server(config, institution, hospital, url, portal)
             )
             token_resolver, subscribers = smart.askers, smart.subscriber_access
 
@@ -255,6 +238,30 @@ async def run_endpoint(
             routing=None if worker is None else worker.middleware(token_resolver),
             runs_jobs=runs_jobs,
         )
+
+
+async def _smart_server(
+    config: Config, institution: Session, hospital: Hospital, url: str, portal: str
+) -> AbstractAsyncContextManager[Smart]:
+    """Prepare the server through which staff, patients and applications log in."""
+    on_staff_login = (
+        partial(new_staff.announce, hospital.database)
+        if config.gateway.node
+        else partial(note_login, config.folder)
+    )
+    return open_smart_server(
+        _login(config),
+        institution,
+        hospital,
+        await asyncio.to_thread(StaffRoles, hospital.database, config.login.group_roles),
+        fhir=url,
+        host=config.gateway.host,
+        pages=_pages(config),
+        on_enrolled=on_staff_login,
+        patient_apps=partial(PortalApps, institution, portal),
+        declared=plugins.routes(),
+        outbound=outbound_of(config),
+    )
 
 
 def _pages(config: Config) -> tuple[str, ...]:

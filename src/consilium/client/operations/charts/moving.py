@@ -131,22 +131,7 @@ async def move(
             record is then unchanged.
     """
     original = await _load_original(session, record)
-    if wallet is not None and wallet.identity != original.patient:
-        raise Refused(
-            "erasure.unknown_record",
-            f"record {record.hex()} does not belong to patient {wallet.identity.hex()}",
-        )
-    if original.record.author == original.patient:  # The copy would appear as the institution's own record.
-        raise Refused(
-            "erasure.not_yours",
-            f"record {record.hex()} is patient-supplied; the patient can erase it and add it again",
-        )
-    if wallet is None and original.record.author != session.identity:
-        raise Refused(
-            "erasure.not_yours",
-            f"record {record.hex()} was written by {original.record.author.hex()}; moving it needs the patient's "
-            "wallet",
-        )
+    _require_mover(session, original, wallet)
     source_class_map = None if wallet is None else await recording.class_map_from(session, wallet)
     codes = (
         tuple(sorted({*classes}))
@@ -330,6 +315,27 @@ async def replaced(session: Session, opened: Sequence[Opened]) -> dict[bytes, by
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 _NOTE_HEADER: Final = HeaderFields(NOTE_TYPE, "", "application/fhir+json")
+
+
+def _require_mover(session: Session, original: _Original, wallet: Wallet | None) -> None:
+    """Check that the institution may move the record, given the wallet that it has."""
+    record = original.identifier
+    if wallet is not None and wallet.identity != original.patient:
+        raise Refused(
+            "erasure.unknown_record",
+            f"record {record.hex()} does not belong to patient {wallet.identity.hex()}",
+        )
+    if original.record.author == original.patient:  # The copy would appear as the institution's own record.
+        raise Refused(
+            "erasure.not_yours",
+            f"record {record.hex()} is patient-supplied; the patient can erase it and add it again",
+        )
+    if wallet is None and original.record.author != session.identity:
+        raise Refused(
+            "erasure.not_yours",
+            f"record {record.hex()} was written by {original.record.author.hex()}; moving it needs the patient's "
+            "wallet",
+        )
 
 
 async def _load_original(session: Session, record_id: bytes) -> _Original:

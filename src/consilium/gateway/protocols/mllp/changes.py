@@ -236,21 +236,9 @@ class _Message:
             | erroneous_references
             | {source_version.former for source_version in versions_by_reference.values()}
         )
-        for topic in {**keys_by_topic, **retracted_topics}:
-            key = keys_by_topic.get(topic, ResourceKey(topic))
-            is_erroneous = retracted_topics.get(topic, False) or any(
-                self._keys_by_reference[reference].topic == topic for reference in erroneous_references
-            )
-            version = versions.resource_version(self._message, "", key)._replace(
-                key="", group="", replaces=()
-            )
-            outdated_references = self._outdated_references(
-                key, retained_references, is_ended=topic in retracted_topics, is_erroneous=is_erroneous
-            )
-            retractions_by_reference |= {
-                reference: Change(reference, None, is_erroneous, version=version)
-                for reference in outdated_references
-            }
+        retractions_by_reference |= self._topic_retractions(
+            keys_by_topic, retracted_topics, retained_references, erroneous_references
+        )
         for key, earlier_members in self._continued_lists(retained_references).items():
             version = versions.resource_version(self._message, "", key)._replace(
                 key="", group="", replaces=()
@@ -289,6 +277,32 @@ class _Message:
             replace(retractions_by_reference[reference], patient=self._patient_reference)
             for reference in sorted(retractions_by_reference)
         ]
+
+    def _topic_retractions(
+        self,
+        keys_by_topic: dict[KeyParts, ResourceKey],
+        retracted_topics: dict[KeyParts, bool],
+        retained_references: set[str],
+        erroneous_references: set[str],
+    ) -> dict[str, Change]:
+        """Return the retractions of the earlier records whose topics the message replaces or ends."""
+        retractions_by_reference: dict[str, Change] = {}
+        for topic in {**keys_by_topic, **retracted_topics}:
+            key = keys_by_topic.get(topic, ResourceKey(topic))
+            is_erroneous = retracted_topics.get(topic, False) or any(
+                self._keys_by_reference[reference].topic == topic for reference in erroneous_references
+            )
+            version = versions.resource_version(self._message, "", key)._replace(
+                key="", group="", replaces=()
+            )
+            outdated_references = self._outdated_references(
+                key, retained_references, is_ended=topic in retracted_topics, is_erroneous=is_erroneous
+            )
+            retractions_by_reference |= {
+                reference: Change(reference, None, is_erroneous, version=version)
+                for reference in outdated_references
+            }
+        return retractions_by_reference
 
     def _assign_reference(self, resource: Json, resource_key: ResourceKey) -> tuple[Json, str]:
         reference = self._reference(str(resource["resourceType"]), resource_key)

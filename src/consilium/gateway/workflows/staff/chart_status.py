@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from hashlib import blake2b
 from typing import Any, Final
 
@@ -70,33 +70,43 @@ class OpenRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     summary: bool = False
 
 
-def routes(
-    token_resolver: TokenResolver,
-    charts: OpenCharts,
-    shared_charts: SharedCharts | None = None,
-    tables: TableCache | None = None,
-    classification_table: Table | None = None,
-    search_status: SearchStatus | None = None,
-    result_rules: ResultRules = NO_RULES,
-) -> list[web.RouteDef]:
-    """Return the chart status routes. `shared_charts` wraps `charts`, if several gateways serve the institution.
+@dataclass(frozen=True, slots=True)
+class ChartStatus:
+    """The chart status routes. `shared_charts` wraps `charts`, if several gateways serve the institution.
     `tables` has the drug tables that give the medications' ingredients.
     """
 
-    async def exchange_of(patient: bytes, *, may_be_cached: bool) -> dict[str, ChartSummary]:
-        summary = search_status and await search_status.for_chart(patient, may_be_cached=may_be_cached)
+    token_resolver: TokenResolver
+    charts: OpenCharts
+    shared_charts: SharedCharts | None = None
+    tables: TableCache | None = None
+    classification_table: Table | None = None
+    search_status: SearchStatus | None = None
+    result_rules: ResultRules = NO_RULES
+
+    def routes(self) -> list[web.RouteDef]:
+        """Return the routes that report and open a chart."""
+        path = f"{ROOT}/charts/{{patient:[0-9a-f]{{32}}}}"
+        return [web.get(path, self._status), web.post(path, self._open_chart)]
+
+    async def _exchange_of(self, patient: bytes, *, may_be_cached: bool) -> dict[str, ChartSummary]:
+        summary = self.search_status and await self.search_status.for_chart(
+            patient, may_be_cached=may_be_cached
+        )
         return {"exchange": summary} if summary else {}
 
-    async def status(request: web.Request) -> web.Response:
+    async def _status(self, request: web.Request) -> web.Response:
         requester, patient = (
-            await person(request, token_resolver),
+            await person(request, self.token_resolver),
             bytes.fromhex(request.match_info["patient"]),
         )
         accounts = [patient, *await other_accounts(request.app[GATE], requester, patient)]
         for account in accounts:
-            if shared_charts is not None:
-                await opened_anywhere(shared_charts, replace(requester, patient=account), lambda chart: True)
-        open_charts = {chart.patient: chart for chart in reversed(charts.opened(requester))}
+            if self.shared_charts is not None:
+                await opened_anywhere(
+                    self.shared_charts, replace(requester, patient=account), lambda chart: True
+                )
+        open_charts = {chart.patient: chart for chart in reversed(self.charts.opened(requester))}
         if len(accounts) > 1 and await request.app[GATE].is_blocked_elsewhere(requester, patient):
             open_charts = {}
         elif patient not in open_charts and await _has_only_queued(request, requester, patient):
@@ -109,15 +119,15 @@ def routes(
         return private_json_response(
             {
                 "mark": chart_fingerprint(joined(displayed_charts)) if patient in open_charts else "",
-                "outdated": any(charts.has_news(requester, account) for account in accounts),
-                "connected": charts.is_receiving_events,
-                **(await exchange_of(patient, may_be_cached=True) if patient in open_charts else {}),
+                "outdated": any(self.charts.has_news(requester, account) for account in accounts),
+                "connected": self.charts.is_receiving_events,
+                **(await self._exchange_of(patient, may_be_cached=True) if patient in open_charts else {}),
             }
         )
 
-    async def open_chart(request: web.Request) -> web.Response:
+    async def _open_chart(self, request: web.Request) -> web.Response:
         requester, patient = (
-            await person(request, token_resolver),
+            await person(request, self.token_resolver),
             bytes.fromhex(request.match_info["patient"]),
         )
         body = await read_value(request, OpenRequest)
@@ -129,7 +139,7 @@ def routes(
         )
         chart_read, is_unreachable = None, False
         try:
-            chart_read = await charts.reload(reader, patient, permitted_only=body.automated)
+            chart_read = await self.charts.reload(reader, patient, permitted_only=body.automated)
         except Refused as refusal:
             if refusal.code not in ("gateway.denied", "gateway.unreachable"):
                 raise
@@ -140,8 +150,8 @@ def routes(
             request_facts.withdraw_refusal(patient)
         if chart_read is None and not is_unreachable:
             await _require_account(requester.session, patient)
-        if shared_charts is not None and chart_read is not None:
-            await shared_charts.record(requester, [chart_read.chart])
+        if self.shared_charts is not None and chart_read is not None:
+            await self.shared_charts.record(requester, [chart_read.chart])
         session = requester.session
         institution = (await session.identity_of(session.identity)).sponsor or session.identity
         scope = (
@@ -159,7 +169,7 @@ def routes(
         is_closed = chart_read is None
         if not is_blocked:
             chart_read = await _with_filed(request, requester, patient, chart_read)
-        other_reads = [] if chart_read is None else await open_others(request, reader, patient)
+        other_reads = [] if chart_read is None else await self._open_others(request, reader, patient)
         own_chart = chart_read.chart if chart_read else OpenChart(patient, [], 0)
         # The portal still offers a linked account that lacks a consent, so that staff can ask for one.
         merged_accounts = (await gate.person(patient, requester)).merged
@@ -184,13 +194,17 @@ def routes(
         )
         missing_from = sorted(author.hex() for author in missing_authors)
         result_flags = {}
-        if chart_read is not None and result_rules is not NO_RULES:
-            result_flags = await asyncio.to_thread(flags_by_record, chart_read.chart, result_rules)
-        drug_tables = await tables.current() if tables else None
+        if chart_read is not None and self.result_rules is not NO_RULES:
+            result_flags = await asyncio.to_thread(flags_by_record, chart_read.chart, self.result_rules)
+        drug_tables = await self.tables.current() if self.tables else None
         return private_json_response(
             {
                 **await asyncio.to_thread(
-                    _contents, chart_read, institution, drug_tables, classification_table or network_table()
+                    _contents,
+                    chart_read,
+                    institution,
+                    drug_tables,
+                    self.classification_table or network_table(),
                 ),
                 **({"result_flags": result_flags} if result_flags else {}),
                 "scope": coverage,
@@ -206,27 +220,26 @@ def routes(
                 "linked": [account.hex() for account in linked_accounts],
                 **({"role_purpose": requester.purpose} if is_limited else {}),
                 "write_basis": await has_write_basis(session, institution, patient),
-                **({} if is_closed else await exchange_of(patient, may_be_cached=False)),
+                **({} if is_closed else await self._exchange_of(patient, may_be_cached=False)),
             }
         )
 
-    async def open_others(request: web.Request, reader: FhirRequester, patient: bytes) -> list[ReadChart]:
+    async def _open_others(
+        self, request: web.Request, reader: FhirRequester, patient: bytes
+    ) -> list[ReadChart]:
         """Open the person's other accounts that the reader may read."""
         chart_reads = []
 
         async def open_account(account_reader: FhirRequester, account: bytes) -> None:
-            chart_read = await charts.reload(account_reader, account, permitted_only=True)
-            if shared_charts is not None:
-                await shared_charts.record(reader, [chart_read.chart])
+            chart_read = await self.charts.reload(account_reader, account, permitted_only=True)
+            if self.shared_charts is not None:
+                await self.shared_charts.record(reader, [chart_read.chart])
             if not reader.access.may_read_everything:
                 chart_read = await _within_roles(chart_read, reader)
             chart_reads.append(await _with_filed(request, reader, account, chart_read) or chart_read)
 
         await open_other_accounts(request.app[GATE], reader, patient, open_account)
         return chart_reads
-
-    path = f"{ROOT}/charts/{{patient:[0-9a-f]{{32}}}}"
-    return [web.get(path, status), web.post(path, open_chart)]
 
 
 def chart_fingerprint(chart: OpenChart) -> str:

@@ -29,7 +29,7 @@ def sharing_routes(desk, directory, gate, audit):
     return [
         *ReceptionRoutes(access, north, status).routes(),
         *MatchRoutes(access, north, status).routes(),
-        *chart_status.routes(tokens, desk.writes.charts, search_status=status),
+        *chart_status.ChartStatus(tokens, desk.writes.charts, search_status=status).routes(),
     ]
 
 

@@ -133,7 +133,7 @@ async def open_clinic(tmp_path, more_routes=lambda desk, directory, gate, audit:
             exchange.routes(tokens),
             StaffPatientSearch(exchange.directory, IndexBackfill(journal, north), gate, north).routes(tokens),
             MergeRoutes(tokens, exchange.directory, gate, north, audit).routes(),
-            chart_status.routes(tokens, writes.charts),
+            chart_status.ChartStatus(tokens, writes.charts).routes(),
             matching.routes(dependencies, no_institutions, exchange.directory.describe),
             patient_documents.routes(dependencies),
             routes.routes(tokens, ids, exchange.writer),

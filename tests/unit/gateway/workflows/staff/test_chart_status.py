@@ -52,7 +52,9 @@ async def test_the_chart_fingerprint_changes_with_the_readable_records(care: Mem
         async def asker(self, token: str) -> FhirRequester:
             return asker
 
-    async with TestClient[Any, Any](TestServer(application(chart_status.routes(Askers(), charts)))) as http:
+    async with TestClient[Any, Any](
+        TestServer(application(chart_status.ChartStatus(Askers(), charts).routes()))
+    ) as http:
 
         async def mark() -> str:
             path = f"/staff/charts/{care.petra.identity.hex()}"
@@ -88,7 +90,9 @@ async def portal(care: MemoryNetwork, charts: OpenCharts, session: Session):
         async def asker(self, token: str) -> FhirRequester:
             return FhirRequester(session)
 
-    async with TestClient(TestServer(application(chart_status.routes(Askers(), charts)))) as http:
+    async with TestClient(
+        TestServer(application(chart_status.ChartStatus(Askers(), charts).routes()))
+    ) as http:
 
         async def call(**body: Any) -> dict[str, Any]:
             path, headers = f"/staff/charts/{care.petra.identity.hex()}", {"Authorization": "Bearer dora"}
@@ -217,7 +221,7 @@ async def test_the_portal_learns_that_records_are_still_arriving(care: MemoryNet
         async def asker(self, token: str) -> FhirRequester:
             return FhirRequester(care.south)
 
-    routes = chart_status.routes(Tokens(), charts_of(care))
+    routes = chart_status.ChartStatus(Tokens(), charts_of(care)).routes()
     async with TestClient[Any, Any](TestServer(application(routes))) as http:
 
         async def progress(**headers: str) -> tuple[bool, bool]:
