@@ -35,7 +35,7 @@ OTHER_QUESTIONS = {
         "appkit/cli/stores.py",
         "cli/inspect/command.py",
         "client/custody/resharing.py",
-        "client/operations/charts/access.py",
+        "client/operations/charts/access_results.py",
         "client/operations/charts/erasure.py",
         "client/operations/charts/parts.py",
         "client/private_data.py",

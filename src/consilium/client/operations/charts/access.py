@@ -1,76 +1,104 @@
 """Request access to records, fetch what custodians release, and decrypt it.
 
-The ledger decides on a request, and custodians release only what a decision allows. The reader verifies each
-envelope against its on-chain anchor and each data key against the envelope's commitment, so the result is exactly what
-the author encrypted. A record that cannot be decrypted is reported with the reason and does not block the others.
+The ledger decides on a request, and custodians release only what a decision allows. A record that cannot be
+decrypted is reported with the reason and does not block the others.
 """
 
 from __future__ import annotations
 
-import asyncio
 import functools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
-from typing import Final, NamedTuple, overload
+from dataclasses import replace
+from typing import Final
 
-from consilium.client.certified_state import CertifiedState, judge_all
-from consilium.client.content_ids import is_listing
-from consilium.client.continuations import standing_of
-from consilium.client.crypto import boxes, records as sealing
-from consilium.client.crypto.envelope import (
-    Context,
-    EnvelopeHead,
-    SignedHeader,
-    key_commitment,
-    parse_anchored,
-)
-from consilium.client.crypto.record_streams import Evidence, evidence_of
-from consilium.client.crypto.release import Partial, SegmentPartial
-from consilium.client.crypto.segments import SegmentKey, combine_segment
-from consilium.client.crypto.sharing import CompartmentKey
+from consilium.client.crypto import boxes
 from consilium.client.custody import institutions, resharing, routing
 from consilium.client.custody.fanout import SILENT
 from consilium.client.custody.quorum_request import ConcurrentRequests
 from consilium.client.custody.releases import (
-    FETCH_BYTES_MAX as FETCH_BYTES_MAX,
-    FETCH_TIMEOUT_S as FETCH_TIMEOUT_S,
-    PAGES_MAX as PAGES_MAX,
-    WITHHELD_BYTES as WITHHELD_BYTES,
+    FETCH_BYTES_MAX,
+    FETCH_TIMEOUT_S,
+    PAGES_MAX,
+    WITHHELD_BYTES,
     Answer,
     fetch_release,
 )
-from consilium.client.documents import part2_notice
-from consilium.client.operations.network.history import in_parts, records_of
+from consilium.client.operations.charts.access_results import (
+    LARGE,
+    LOST,
+    NOT_COPIED,
+    REPLACED,
+    DecidedRequest,
+    Fetched,
+    Opened,
+    Withheld,
+    by_relevance,
+    verdict_of,
+)
+from consilium.client.operations.charts.decryption import (
+    LedgerCache,
+    ShortcutFailedError,
+    check_author,
+    compartment_key,
+    decrypt_released,
+    select_allowed,
+    withheld_reasons,
+)
 from consilium.client.request_keys import request_key
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.client.session import Session, require_at_most
 from consilium.contracts.access import access
-from consilium.contracts.people import identity as identities
 from consilium.contracts.records import records
 from consilium.contracts.registry import operation
-from consilium.contracts.writing import standing, writing
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import RESULT_BYTES_MAX
-from consilium.ledger.state import StateReader
 from consilium.runtime.retry import Attempts, Retry
+
+__all__ = [
+    "COPIED_POLL_S",
+    "COPIED_S",
+    "FETCH_BYTES_MAX",
+    "FETCH_TIMEOUT_S",
+    "LARGE",
+    "LATE_S",
+    "LOST",
+    "MANY_RECORDS",
+    "NOT_COPIED",
+    "PAGES_MAX",
+    "REPLACED",
+    "SEGMENT_READ_RECORDS_MIN",
+    "SPARE_AFTER_RECORD_S",
+    "SPARE_AFTER_S",
+    "WITHHELD_BYTES",
+    "Asked",
+    "DecidedRequest",
+    "Fetched",
+    "Opened",
+    "Withheld",
+    "by_relevance",
+    "check_author",
+    "collect",
+    "compartment_key",
+    "copy_attempts",
+    "fetch",
+    "is_being_copied",
+    "lacks_copy",
+    "release_digest",
+    "request",
+    "verdict_of",
+    "withheld_refusal",
+]
+
+Asked = DecidedRequest  # Earlier releases use this name.
 
 _RELEASE_TAG: Final = Tag("consilium/release-request/1")
 COPIED_S: Final = 15.0
 """How long custodians may take to copy a new record's envelope from its author."""
 COPIED_POLL_S: Final = 0.25
-NOT_COPIED: Final = "vault.unknown"
-LOST: Final = (NOT_COPIED, "custodian.no_share")
-"""The error codes of a custodian that is working, but lacks a record or its key share."""
-REPLACED: Final = ("custodian.no_share", "its author has since restricted or withdrawn this version")
-"""The code and detail with which a custodian refuses an earlier version. Gateways of release 0.5.0 would take any other
-code for an outage, and hold back the patient's new results.
-"""
-LARGE: Final = "vault.oversized"
-"""The error code for a record too large for memory. `files.fetch` streams such records."""
 
 LATE_S: Final = 0.5
 """How long to wait for slower custodians before checking on the ledger whether the responses so far suffice."""
@@ -85,162 +113,6 @@ MANY_RECORDS: Final = 64
 decryptions, and asks only as many direct clients as it needs. Each measure saves the custodians time, but can cost an
 extra round trip.
 """
-
-
-@dataclass(frozen=True, slots=True)
-class DecidedRequest:
-    """An access request with the ledger's decision.
-
-    The `ephemeral` key decrypts the custodians' responses. It is only ever stored encrypted to the reader's wallet
-    (`decisions`). With `with_evidence`, each decrypted record keeps its data key, as an export needs.
-
-    A reader who has listed the chart names the records that it needs from whole compartments in `wanted_ids`, and no
-    other record is decrypted. The custodians are asked to apply `only`.
-    """
-
-    transaction: bytes
-    height: int
-    decision: access.Decision
-    ephemeral: boxes.BoxKey
-    with_evidence: bool = False
-    wanted_ids: frozenset[bytes] | None = None
-    only: ReleaseFilter | None = None
-
-    @property
-    def allowed(self) -> bool:
-        """Whether every verdict allows access."""
-        return all(verdict.allow for verdict in self.decision.verdicts)
-
-
-Asked = DecidedRequest  # Earlier releases use this name.
-
-
-@dataclass(frozen=True, slots=True)
-class Opened:
-    """A decrypted record. `written` gives the author's authorisation to write to this chart and whether that is
-    confirmed, or None if the network did not yet require one. `evidence` is None unless the request has
-    `with_evidence`. With `is_listed`, `payload` is only a large record's listing (`documents.listings`).
-    """
-
-    record: bytes
-    payload: bytes
-    header: SignedHeader
-    written: writing.Written | None = None
-    evidence: Evidence | None = None
-    is_listed: bool = False
-
-    @property
-    def notice(self) -> str | None:
-        """The legal notice (42 CFR part 2) that must accompany the record, or None."""
-        return part2_notice.notice_of(self.header.fields)
-
-
-@dataclass(frozen=True, slots=True)
-class Withheld:
-    """An allowed record that could not be fetched or decrypted, with the error.
-
-    `record` is None if the error applies to all the records of the verdict with the index `verdict`.
-    """
-
-    verdict: int
-    record: bytes | None
-    refusal: Refused
-
-
-@dataclass(frozen=True, slots=True)
-class Fetched(Sequence[Opened]):
-    """The decrypted records in decision order, unconfirmed ones last, and the list of withheld records."""
-
-    opened: tuple[Opened, ...]
-    withheld: tuple[Withheld, ...] = ()
-
-    def __len__(self) -> int:
-        return len(self.opened)
-
-    @overload
-    def __getitem__(self, index: int) -> Opened: ...
-
-    @overload
-    def __getitem__(self, index: slice) -> Sequence[Opened]: ...
-
-    def __getitem__(self, index: int | slice) -> Opened | Sequence[Opened]:
-        return self.opened[index]
-
-
-class _DecryptionInput(NamedTuple):
-    """The inputs needed to decrypt one record."""
-
-    identifier: bytes
-    record: records.Record
-    key: CompartmentKey
-    envelope: bytes
-    partials: list[Partial | SegmentPartial]
-    with_evidence: bool = False
-
-
-class _ShortcutFailed(Exception):
-    """Signals that a record did not open, and that the reader needs each custodian's envelope, partial decryption and
-    proof for it. Those either open the record or identify the faulty party.
-    """
-
-
-class _LedgerCache:
-    """A cache of record entries and compartment keys for the duration of one read."""
-
-    def __init__(self, session: Session) -> None:
-        self.session = session
-        self._records: dict[bytes, records.Record | None] = {}
-        self._keys: dict[tuple[bytes, int], CompartmentKey] = {}
-        self._allowed_ids: list[bytes] | None = None
-
-    async def entries(self, record_ids: Sequence[bytes]) -> dict[bytes, records.Record | None]:
-        """Return the records' entries in certified state."""
-        uncached_ids = [record_id for record_id in record_ids if record_id not in self._records]
-        fetched_records = await self.session.states(records.RECORDS, uncached_ids)
-        self._records.update(zip(uncached_ids, fetched_records, strict=True))
-        return {record_id: self._records[record_id] for record_id in record_ids}
-
-    async def key(self, record: records.Record) -> CompartmentKey:
-        """Return the compartment key to which a record is encrypted. Raises Refused `records.unknown_compartment`."""
-        epoch_id = (record.compartment, record.epoch)
-        if epoch_id not in self._keys:
-            self._keys[epoch_id] = await compartment_key(self.session, *epoch_id)
-        return self._keys[epoch_id]
-
-    def forget_keys(self) -> None:
-        """Drop the cached keys, whose commitments a re-sharing may have changed."""
-        self._keys.clear()
-
-    async def allowed(self, access_request: DecidedRequest) -> dict[bytes, records.Record | None]:
-        """Return all records that the decision allows: those it lists, and the visible records of allowed
-        compartments.
-        """
-        if self._allowed_ids is None and access_request.wanted_ids is not None:
-            self._allowed_ids = sorted(access_request.wanted_ids)
-        if self._allowed_ids is None:
-            allowing_verdicts = [verdict for verdict in access_request.decision.verdicts if verdict.allow]
-            record_ids = [record_id for verdict in allowing_verdicts for record_id in verdict.records or ()]
-            for patient in dict.fromkeys(
-                verdict.patient for verdict in allowing_verdicts if verdict.records is None
-            ):
-                if patient is not None:
-                    record_lines = await records_of(self.session.rpc, patient)
-                    visible_records = await self.entries(
-                        [line.record for line in record_lines if line.visible]
-                    )
-                    record_ids += [
-                        record_id
-                        for record_id, record in visible_records.items()
-                        if verdict_of(access_request, record_id, record) is not None
-                    ]
-            self._allowed_ids = list(dict.fromkeys(record_ids))
-        return await self.entries(self._allowed_ids)
-
-    async def prepare(self, access_request: DecidedRequest) -> None:
-        """Prefetch the entries and keys needed to decrypt the decision's records. Raises like `key`."""
-        for record in (await self.allowed(access_request)).values():
-            if record is not None:
-                await self.key(record)
 
 
 def release_digest(chain_id: bytes, transaction: bytes, operation_index: int) -> Digest:
@@ -376,7 +248,7 @@ async def collect(
         Refused: if every custodian rejects the whole request; otherwise as `fetch`.
     """
     custodians = custodians or tuple(await institutions.all_nodes(session.rpc))
-    ledger_cache = _LedgerCache(session)
+    ledger_cache = LedgerCache(session)
     opening = functools.cache(opening)  # runs once, however many custodians answer
     attempts = copy_attempts()
     with_shortcuts = True
@@ -392,7 +264,7 @@ async def collect(
                 opening,
                 with_shortcuts=with_shortcuts,
             )
-        except _ShortcutFailed:
+        except ShortcutFailedError:
             with_shortcuts = False
         except Refused as refusal:
             is_new = lacks_copy(refusal, responses.values()) and is_being_copied(
@@ -440,7 +312,7 @@ def _lists_many(access_request: DecidedRequest) -> bool:
 
 
 async def _overlapped_resharing(
-    ledger_cache: _LedgerCache, access_request: DecidedRequest, withheld: Sequence[Withheld]
+    ledger_cache: LedgerCache, access_request: DecidedRequest, withheld: Sequence[Withheld]
 ) -> bool:
     """Return whether a re-sharing during this read may explain why records are withheld."""
     suspect_failures = [failure for failure in withheld if resharing.is_symptom(failure.refusal)]
@@ -500,7 +372,7 @@ def is_being_copied(asked: DecidedRequest, missing: Iterable[records.Record | No
 
 
 async def _collect(
-    ledger_cache: _LedgerCache,
+    ledger_cache: LedgerCache,
     access_request: DecidedRequest,
     custodians: Sequence[RpcClient],
     responses: dict[int, Answer | Refused],
@@ -513,7 +385,7 @@ async def _collect(
 
     For a decision that lists its records, the first round asks only enough custodians to decrypt them.
     `with_shortcuts` accepts segments, and lets a large read waive proofs and second copies of envelopes. This raises
-    _ShortcutFailed if one of those may be why a record does not open.
+    ShortcutFailedError if one of those may be why a record does not open.
     """
     session, clients = ledger_cache.session, list(custodians)
     allowing_verdicts = [verdict for verdict in access_request.decision.verdicts if verdict.allow]
@@ -594,7 +466,7 @@ async def _collect(
         ask_custodians(further_indexes[:missing_count])
         if (fetched_records := await wait(further_indexes[missing_count:])) is not None:
             return fetched_records
-    fetched_records = await _decrypt_released(ledger_cache, access_request, _in_order(responses))
+    fetched_records = await decrypt_released(ledger_cache, access_request, _in_order(responses))
     client_answers = [(clients[index], responses[index]) for index in sorted(responses)]
     return replace(
         fetched_records,
@@ -606,7 +478,7 @@ async def _collect(
 
 
 async def _wait(
-    ledger_cache: _LedgerCache,
+    ledger_cache: LedgerCache,
     access_request: DecidedRequest,
     requests: ConcurrentRequests[int, Answer | Refused],
     responses: dict[int, Answer | Refused],
@@ -637,7 +509,7 @@ async def _wait(
 
 
 async def _below_threshold(
-    ledger_cache: _LedgerCache, access_request: DecidedRequest, responses: Mapping[int, Answer | Refused]
+    ledger_cache: LedgerCache, access_request: DecidedRequest, responses: Mapping[int, Answer | Refused]
 ) -> tuple[dict[routing.EpochId, set[int]], int]:
     """For each epoch with a record that lacks partial decryptions, return the share indexes of the custodians that have
     answered.
@@ -668,7 +540,7 @@ async def _below_threshold(
 
 
 async def _unavailable_records(
-    ledger_cache: _LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer | Refused]
+    ledger_cache: LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer | Refused]
 ) -> list[bytes]:
     """Return the ids of records that the contacted custodians lack a share or envelope for, but that others may
     release.
@@ -696,7 +568,7 @@ async def _unavailable_records(
     if not (has_fault or omitted_ids or codes_by_record):
         return []
     unavailable_ids = []
-    for record_id, (_, verdict_index) in _select_allowed(
+    for record_id, (_, verdict_index) in select_allowed(
         access_request, await ledger_cache.allowed(access_request)
     ).items():
         codes = [
@@ -712,7 +584,7 @@ async def _unavailable_records(
 
 
 async def _unanswered_records(
-    ledger_cache: _LedgerCache,
+    ledger_cache: LedgerCache,
     access_request: DecidedRequest,
     responses: Sequence[tuple[RpcClient, Answer | Refused]],
     fetched_records: Fetched,
@@ -739,7 +611,7 @@ async def _unanswered_records(
         (withheld_record.verdict, withheld_record.record) for withheld_record in fetched_records.withheld
     }
     missing_by_epoch: dict[tuple[int, bytes, int], list[bytes]] = {}
-    for record_id, (record, verdict_index) in _select_allowed(access_request, allowed_records).items():
+    for record_id, (record, verdict_index) in select_allowed(access_request, allowed_records).items():
         is_reported = (verdict_index, record_id) in reported_keys or (verdict_index, None) in reported_keys
         if not is_reported and (record.compartment, record.epoch) not in served_epochs:
             missing_by_epoch.setdefault((verdict_index, record.compartment, record.epoch), []).append(
@@ -761,31 +633,12 @@ async def _unanswered_records(
         ]
         verdict_refusals = [
             withheld_record.refusal
-            for withheld_record in _withheld_reasons(verdict_index, custodian_responses)
+            for withheld_record in withheld_reasons(verdict_index, custodian_responses)
             if withheld_record.record is None
         ]
         if len(verdict_refusals) == len(custodian_responses) and (reasons := verdict_refusals or refusals):
             withheld += [Withheld(verdict_index, record_id, reasons[0]) for record_id in record_ids]
     return withheld
-
-
-def by_relevance(refusals: Sequence[Refused]) -> list[Refused]:
-    """Sort custodians' errors so that "this record is not kept here" never hides why its custodian failed.
-
-    Args:
-        refusals: The custodians' errors.
-
-    Returns:
-        The errors, with `custodian.not_ours` and `custodian.disabled` last. Those in LOST precede them, because a
-        record is not lost if an unreachable custodian may have it.
-    """
-    return sorted(
-        refusals,
-        key=lambda refusal: (
-            refusal.code in ("custodian.not_ours", "custodian.disabled"),
-            refusal.code in LOST,
-        ),
-    )
 
 
 def _has_records(response: Answer | Refused) -> bool:
@@ -797,7 +650,7 @@ def _in_order(responses: Mapping[int, Answer | Refused]) -> list[Answer | Refuse
 
 
 async def _try_decrypt_early(
-    ledger_cache: _LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer | Refused]
+    ledger_cache: LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer | Refused]
 ) -> Fetched | None:
     """Return the allowed records if these responses suffice to decrypt all of them, otherwise None."""
     successful_responses = [response for response in responses if isinstance(response, Answer)]
@@ -810,14 +663,14 @@ async def _try_decrypt_early(
             partial_count = sum(record_id in response.partials for response in successful_responses)
             if record is None or partial_count < (await ledger_cache.key(record)).threshold:
                 return None
-        fetched_records = await _decrypt_released(ledger_cache, access_request, responses)
+        fetched_records = await decrypt_released(ledger_cache, access_request, responses)
     except Refused:  # a custodian sent invalid data
         return None
     return None if fetched_records.withheld else fetched_records
 
 
 async def _expected(
-    ledger_cache: _LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer]
+    ledger_cache: LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer]
 ) -> dict[bytes, records.Record | None]:
     """Return the records that must open before a read can end without waiting for the other custodians.
 
@@ -840,405 +693,3 @@ async def _expected(
         or record_id in released_ids
         or (record.compartment, record.epoch) not in served_epochs
     }
-
-
-async def _decrypt_released(
-    ledger_cache: _LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer | Refused]
-) -> Fetched:
-    """Decrypt the released records and list the rest as withheld."""
-    session = ledger_cache.session
-    refusals = by_relevance([response for response in responses if isinstance(response, Refused)])
-    successful_responses = [response for response in responses if isinstance(response, Answer)]
-    released_ids = list(
-        dict.fromkeys(record_id for response in successful_responses for record_id in response.partials)
-    )
-    allowed_records = _select_allowed(access_request, await ledger_cache.entries(released_ids))
-    if any(
-        isinstance(partial, SegmentPartial)
-        for response in successful_responses
-        for partial in response.partials.values()
-    ):
-        allowed_records = _in_decision_order(access_request, allowed_records)
-    valid_responses = [
-        response
-        for response in successful_responses
-        if all(record_id in allowed_records for record_id in response.partials)
-    ]
-    if len(valid_responses) < len(successful_responses):
-        refusals.append(
-            Refused(
-                "sealing.wrong_request",
-                "a custodian returned a record that the access decision does not cover",
-            )
-        )
-    if not valid_responses:
-        raise refusals[0] if refusals else Refused("sealing.too_few_partials", "no custodian was asked")
-    withheld = _unreleased_records(access_request, valid_responses, refusals)
-    decryption_inputs: list[_DecryptionInput] = []
-    for record_id, (record, verdict_index) in allowed_records.items():
-        if access_request.wanted_ids is not None:
-            is_wanted = record_id in access_request.wanted_ids
-        else:
-            is_wanted = bool(access_request.decision.verdicts[verdict_index].records) or not is_listing(
-                record_id
-            )
-        if not is_wanted or not any(record_id in response.partials for response in valid_responses):
-            continue
-        key = await ledger_cache.key(record)
-        partials = [
-            response.partials[record_id] for response in valid_responses if record_id in response.partials
-        ]
-        if len(partials) < key.threshold:
-            withheld.append(
-                Withheld(
-                    verdict_index,
-                    record_id,
-                    _missing_partials_error(verdict_index, record_id, valid_responses, refusals),
-                )
-            )
-            continue
-        envelopes = [
-            response.envelopes[record.envelope]
-            for response in valid_responses
-            if record.envelope in response.envelopes
-        ]
-        if not envelopes and any(response.waived_envelopes for response in valid_responses):
-            raise _ShortcutFailed
-        if not envelopes:
-            missing_error = Refused(
-                "sealing.wrong_anchor", f"the envelope of record {record_id.hex()} is missing"
-            )
-            withheld.append(Withheld(verdict_index, record_id, missing_error))
-            continue
-        decryption_inputs.append(
-            _DecryptionInput(record_id, record, key, envelopes[0], partials, access_request.with_evidence)
-        )
-    outcomes = await asyncio.to_thread(_open_all, session.chain_id, decryption_inputs)
-    if any(response.waived_proofs for response in valid_responses) and any(
-        isinstance(outcome, Refused) and outcome.code == "sealing.bad_partial" for outcome in outcomes
-    ):
-        raise _ShortcutFailed
-    authors = {
-        decryption_input.identifier: decryption_input.record.author for decryption_input in decryption_inputs
-    }
-    signer_errors = await _signer_errors(
-        session, [(outcome, authors[outcome.record]) for outcome in outcomes if isinstance(outcome, Opened)]
-    )
-    for outcome, decryption_input in zip(outcomes, decryption_inputs, strict=True):
-        problem = (
-            outcome
-            if isinstance(outcome, Refused)
-            else signer_errors.get((outcome.header.key, decryption_input.record.author))
-        )
-        if problem is not None:
-            withheld.append(
-                Withheld(
-                    allowed_records[decryption_input.identifier][1], decryption_input.identifier, problem
-                )
-            )
-    withheld_ids = {withheld_record.record for withheld_record in withheld}
-    valid_records = [
-        outcome for outcome in outcomes if isinstance(outcome, Opened) and outcome.record not in withheld_ids
-    ]
-    return Fetched(await _with_writing_basis(session, valid_records, allowed_records), tuple(withheld))
-
-
-async def _with_writing_basis(
-    session: Session,
-    opened_records: Sequence[Opened],
-    allowed_records: Mapping[bytes, tuple[records.Record, int]],
-) -> tuple[Opened, ...]:
-    """Attach to each record its author's authorisation to write to the chart, as the ledger stores it. Sort the records
-    whose authorisation is unconfirmed last.
-    """
-    bundles = list(
-        dict.fromkeys(
-            (allowed_records[record.record][0].author, allowed_records[record.record][0].bundle)
-            for record in opened_records
-        )
-    )
-    bases = await judge_all(
-        session.rpc.states, [functools.partial(_basis_of, bundle=bundle) for bundle in bundles]
-    )
-    basis_by_bundle = dict(zip(bundles, bases, strict=True))
-    annotated_records = [
-        Opened(
-            record.record,
-            record.payload,
-            record.header,
-            basis_by_bundle[
-                allowed_records[record.record][0].author, allowed_records[record.record][0].bundle
-            ],
-            record.evidence,
-        )
-        for record in opened_records
-    ]
-    state = CertifiedState(session.rpc)
-
-    async def with_inherited_standing(record: Opened) -> Opened:
-        if not standing.lacks_basis(record.written):
-            return record
-        return replace(record, written=await state.judge(lambda reader: standing_of(reader, record.record)))
-
-    if any(map(standing.lacks_basis, bases)):
-        annotated_records = await in_parts(annotated_records, with_inherited_standing)
-    return tuple(sorted(annotated_records, key=lambda record: writing.confirmation_rank(record.written)))
-
-
-def _basis_of(state: StateReader, bundle: tuple[bytes, bytes]) -> writing.Written | None:
-    return writing.WRITTEN.get(state, *bundle)
-
-
-def _select_allowed(
-    access_request: DecidedRequest, records_by_id: Mapping[bytes, records.Record | None]
-) -> dict[bytes, tuple[records.Record, int]]:
-    """Select the records that the decision allows, each with the index of its verdict."""
-    allowed_records: dict[bytes, tuple[records.Record, int]] = {}
-    for record_id, record in records_by_id.items():
-        verdict_index = verdict_of(access_request, record_id, record)
-        if record is not None and verdict_index is not None:
-            allowed_records[record_id] = (record, verdict_index)
-    return allowed_records
-
-
-def _in_decision_order(
-    access_request: DecidedRequest, allowed_records: Mapping[bytes, tuple[records.Record, int]]
-) -> dict[bytes, tuple[records.Record, int]]:
-    """Sort records by verdict, and then as it lists them, or else oldest first. A release has its segments last."""
-    listed_positions = {
-        record_id: position
-        for verdict in access_request.decision.verdicts
-        for position, record_id in enumerate(verdict.records or ())
-    }
-    oldest_first = sorted(
-        (record for record, _ in allowed_records.values()), key=lambda record: record.anchored_ms
-    )
-    bundles = dict.fromkeys(record.bundle for record in oldest_first)
-    bundle_ranks = {bundle_id: rank for rank, bundle_id in enumerate(bundles)}
-
-    def order(record_id: bytes) -> tuple[int, ...]:
-        record, verdict_index = allowed_records[record_id]
-        return verdict_index, listed_positions.get(record_id, 0), bundle_ranks[record.bundle], record.position
-
-    return {record_id: allowed_records[record_id] for record_id in sorted(allowed_records, key=order)}
-
-
-def _unreleased_records(
-    access_request: DecidedRequest, responses: Sequence[Answer], refusals: Sequence[Refused]
-) -> list[Withheld]:
-    """List the allowed records that no custodian released, with the reasons given.
-
-    Records excluded by the patient's consent conditions are omitted legitimately, and the reader cannot tell which
-    they are. Raises Refused `custodian.incomplete` if any other record is omitted without a reason.
-    """
-    released_ids = {record_id for response in responses for record_id in response.partials}
-    withheld: list[Withheld] = []
-    missing_ids: list[bytes] = []
-    for index, verdict in enumerate(access_request.decision.verdicts):
-        if not verdict.allow:
-            continue
-        failures = _withheld_reasons(index, responses)
-        verdict_failure = next((failure for failure in failures if failure.record is None), None)
-        if verdict.records is None:
-            failures_by_record = {
-                failure.record: failure
-                for failure in failures
-                if failure.record is not None
-                and (access_request.wanted_ids is None or failure.record in access_request.wanted_ids)
-            }
-            withheld += [
-                failure for record_id, failure in failures_by_record.items() if record_id not in released_ids
-            ]
-            if (
-                sum(failure.record is None for failure in failures) == len(responses)
-                and verdict_failure is not None
-            ):
-                withheld.append(verdict_failure)
-            continue
-        # "Too large" takes precedence over the error of another custodian, which may not have the record yet.
-        reversed_failures = failures[::-1]
-        reasons_by_record = {
-            failure.record: failure
-            for failure in sorted(reversed_failures, key=lambda failure: failure.refusal.code == LARGE)
-        }
-        for record_id in verdict.records:
-            reason = reasons_by_record.get(record_id) or verdict_failure
-            if record_id in released_ids or (reason is None and verdict.obligations):
-                continue
-            if reason is not None and (reason.refusal.code, reason.refusal.detail) == REPLACED:
-                continue
-            if reason is not None:
-                withheld.append(Withheld(index, record_id, reason.refusal))
-            elif refusals:
-                withheld.append(Withheld(index, record_id, refusals[0]))
-            else:
-                missing_ids.append(record_id)
-    if missing_ids:
-        raise Refused(
-            "custodian.incomplete",
-            f"custodians omitted {len(missing_ids)} records, starting with {missing_ids[0].hex()}",
-        )
-    return withheld
-
-
-def _withheld_reasons(verdict_index: int, responses: Sequence[Answer]) -> list[Withheld]:
-    """Return the custodians' reasons for withholding records of one verdict."""
-    return [
-        Withheld(verdict_index, withheld_record.record, Refused(withheld_record.code, withheld_record.detail))
-        for response in responses
-        for withheld_record in response.withheld
-        if withheld_record.verdict == verdict_index
-    ]
-
-
-def _missing_partials_error(
-    verdict_index: int, record_id: bytes, responses: Sequence[Answer], refusals: Sequence[Refused]
-) -> Refused:
-    """Return the error that explains why a record has too few partial decryptions."""
-    reported_errors = [
-        failure.refusal
-        for failure in _withheld_reasons(verdict_index, responses)
-        if failure.record in (record_id, None)
-    ]
-    if reported_errors or refusals:
-        return [*reported_errors, *refusals][0]
-    return Refused("sealing.too_few_partials", f"record {record_id.hex()}")
-
-
-def verdict_of(asked: DecidedRequest, identifier: bytes, record: records.Record | None) -> int | None:
-    """Find the verdict that allows reading a record.
-
-    Args:
-        asked: The access decision from `request`.
-        identifier: The record's id.
-        record: The record's state entry, or None if it is unknown.
-
-    Returns:
-        An index into `asked.decision.verdicts`, or None if no verdict allows it.
-    """
-    if record is None:
-        return None
-    for index, verdict in enumerate(asked.decision.verdicts):
-        if access.opens(verdict, record, identifier):
-            return index
-    return None
-
-
-async def _signer_errors(
-    session: Session, records_with_authors: Sequence[tuple[Opened, bytes]]
-) -> dict[tuple[bytes, bytes], Refused]:
-    """Return an error for each (header signing key, author) pair whose key is not authorised to sign for the author."""
-    errors_by_signer: dict[tuple[bytes, bytes], Refused] = {}
-    for signer in dict.fromkeys((record.header.key, author) for record, author in records_with_authors):
-        try:
-            await check_author(session, *signer)
-        except Refused as refusal:
-            if refusal.code != "sealing.bad_signature":
-                raise
-            errors_by_signer[signer] = refusal
-    return errors_by_signer
-
-
-async def check_author(session: Session, key: bytes, author: bytes) -> None:
-    """Check that a header's signing key belongs, or belonged, to the authoring institution or its staff.
-
-    The signature itself must already be verified.
-
-    Args:
-        key: The public key that signed the header.
-        author: The authoring institution's id.
-
-    Raises:
-        Refused: `sealing.bad_signature`.
-    """
-    key_entry = await session.state(identities.KEYS, key)
-    if key_entry is not None and key_entry.identity == author:
-        return
-    try:
-        signer = None if key_entry is None else await session.state(identities.IDENTITIES, key_entry.identity)
-    except Refused as refusal:
-        # A portal listener hides the identity of a patient's representative from her readers.
-        if (
-            refusal.code != "portal.unauthorised"
-            or (await session.identity_of(author)).kind != identities.PATIENT
-        ):
-            raise
-        return
-    if signer is not None and (signer.kind, signer.sponsor) == (identities.PRACTITIONER, author):
-        return
-    # The ledger checked the representative who anchored a patient-supplied record, and the anchor covers the header.
-    author_identity = None if signer is None else await session.state(identities.IDENTITIES, author)
-    if author_identity is None or author_identity.kind != identities.PATIENT:
-        raise Refused(
-            "sealing.bad_signature",
-            f"key {key.hex()[:16]}… is not authorised to sign for the record's author",
-        )
-
-
-async def compartment_key(session: Session, compartment: bytes, number: int) -> CompartmentKey:
-    """Return the public key of a compartment's epoch.
-
-    Args:
-        compartment: The compartment's id.
-        number: The epoch number, from 0.
-
-    Returns:
-        The epoch's public key and share commitments.
-
-    Raises:
-        Refused: `records.unknown_compartment`.
-    """
-    epoch = await session.state(records.EPOCHS, compartment, records.epoch_bytes(number))
-    if epoch is None:
-        raise Refused("records.unknown_compartment", compartment.hex())
-    return CompartmentKey(session.chain_id, compartment, number, tuple(epoch.commitments))
-
-
-def _open_all(chain_id: bytes, decryption_inputs: Sequence[_DecryptionInput]) -> list[Opened | Refused]:
-    """Decrypt records, returning each record or its error."""
-    segment_keys: dict[bytes, SegmentKey] = {}
-    return [_open_record(chain_id, decryption_input, segment_keys) for decryption_input in decryption_inputs]
-
-
-def _data_key(
-    head: EnvelopeHead,
-    context: Context,
-    decryption_input: _DecryptionInput,
-    segment_keys: dict[bytes, SegmentKey],
-) -> bytes:
-    """Return a record's data key, from its segment's partial decryptions if there are any, or else from its own."""
-    key, partials = decryption_input.key, decryption_input.partials
-    own_partials = [partial for partial in partials if isinstance(partial, Partial)]
-    segment_partials = [partial for partial in partials if isinstance(partial, SegmentPartial)]
-    if not segment_partials:
-        return sealing.data_key_with_partials(head, context, key, own_partials)[0]
-    with suppress(Refused):
-        if len(segment_partials) < key.threshold:
-            return sealing.data_key_with_partials(head, context, key, own_partials)[0]
-        point = segment_partials[0].segment
-        if point not in segment_keys:
-            points_by_index = {partial.index: partial.point for partial in segment_partials[: key.threshold]}
-            segment_keys[point] = combine_segment(point, key.point, points_by_index)
-        data_key = segment_keys[point].data_key(context)
-        if key_commitment(data_key, context) == head.key_commitment:
-            return data_key
-    raise _ShortcutFailed
-
-
-def _open_record(
-    chain_id: bytes, decryption_input: _DecryptionInput, segment_keys: dict[bytes, SegmentKey]
-) -> Opened | Refused:
-    record = decryption_input.record
-    context = Context(chain_id, decryption_input.identifier, record.compartment, record.epoch, record.author)
-    try:
-        parsed = parse_anchored(decryption_input.envelope, context, record.anchor)
-        data_key = _data_key(parsed.head, context, decryption_input, segment_keys)
-        decrypted_record = sealing.open_parsed(parsed, context, data_key)
-        evidence = (
-            evidence_of(decryption_input.envelope, data_key) if decryption_input.with_evidence else None
-        )
-    except Refused as refusal:
-        return refusal
-    return Opened(
-        decryption_input.identifier, decrypted_record.payload, decrypted_record.header, evidence=evidence
-    )
