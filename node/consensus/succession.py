@@ -20,6 +20,7 @@ from consilium.consensus.generations import certified_in
 from consilium.ledger import codec
 from consilium.ledger.block import CommitCertificate, Header, check_certified
 from consilium.ledger.errors import InvariantBroken, PeerFault, Refused
+from consilium.ledger.merkle import InclusionProof, leaf_hash, verify_inclusion
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.p2p.frame import FRAME_BYTES_MAX
 from consilium.storage.chain import ChainStore
@@ -36,6 +37,8 @@ class Step(codec.Wire, frozen=True):
     header: Header
     certificate: CommitCertificate
     validators: list[Validator]
+    ancestry: InclusionProof | None = None
+    """The proof that the header's history contains the previous step's header."""
 
 
 class Succession(codec.Wire, frozen=True):
@@ -46,13 +49,15 @@ class Succession(codec.Wire, frozen=True):
 
 def encode(store: ChainStore) -> bytes | None:
     """Return a chain's succession, or None if it would prove nothing. This blocks."""
-    tip_height, steps = store.tip.height, []
+    tip_height = store.tip.height
+    steps: list[Step] = []
     for height in (*store.set_changes(0, tip_height), tip_height)[-STEPS_MAX:]:
         with contextlib.suppress(Refused, InvariantBroken):  # A node that began with a snapshot may lack it.
             header, certificate = store.header(height), store.certificate(height)
             if certificate is not None:
                 validators = store.validators(header.validators_hash).validators
-                steps.append(Step(header, certificate, list(validators)))
+                ancestry = store.history_proof(steps[-1].header.height, height) if steps else None
+                steps.append(Step(header, certificate, list(validators), ancestry))
     if len(steps) <= 1 or len(steps[-1].certificate.seals) == 1:
         return None
     while len(body := codec.encode(Succession(steps))) > BYTES_MAX:
@@ -91,6 +96,9 @@ def running_rival(
     for earlier_step, step in itertools.pairwise(steps):
         if step.header.validators_hash != earlier_step.header.next_validators_hash:
             raise PeerFault("the succession skips a change of the validators")
+        # Otherwise anyone could follow a discarded block with the tip of this node's own chain.
+        if not _descends_from(step, earlier_step.header):
+            raise PeerFault("the succession has a block that does not descend from the previous one")
         if len({signer.institution for signer in _verified_signers(step, tip.chain_id)}) == 1:
             return None  # One member could invent this step and all later ones.
     return RivalBlock(steps[0].header, certified_in(steps[0].certificate), signers, is_continued=True)
@@ -106,6 +114,16 @@ def _is_lost(step: Step, store: ChainStore, tip: Header, is_own_key: Callable[[b
         )  # A healthy node signs the child of its tip before it stores that block.
     own_certificate = store.certificate(tip.height)
     return own_certificate is not None and certified_in(own_certificate) > certified_in(step.certificate)
+
+
+def _descends_from(step: Step, ancestor: Header) -> bool:
+    return step.ancestry is not None and verify_inclusion(
+        leaf_hash(ancestor.hash),
+        ancestor.height,
+        step.header.height,
+        step.ancestry.path,
+        step.header.history_root,
+    )
 
 
 def _verified_signers(step: Step, chain_id: bytes) -> list[Validator]:

@@ -10,6 +10,7 @@ from consilium.ledger import codec
 from consilium.ledger.block import CommitCertificate, Seal, sign_seal
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import PeerFault, Refused
+from consilium.ledger.merkle import inclusion_proof, merkle_root
 from consilium.ledger.validators import VALIDATORS_MAX, Validator, ValidatorSet
 from consilium.node.consensus import succession
 from consilium.node.consensus.forks import RUNNING_MS, Forked
@@ -41,10 +42,12 @@ def lost_steps(node, *validator_sets, first_height=3, tip_ms=LATER_MS):
     """Return the certified blocks of a chain that passes through these validator sets."""
     keys = {key.public: key for key in (*node.harness.keys, *MEMBER_KEYS)}
     set_pairs, steps = itertools.pairwise([*validator_sets, validator_sets[-1]]), []
+    history = [some("earlier header", 32)] * first_height
     for height, (validators, next_validators) in enumerate(set_pairs, first_height):
         header = replace(
             node.executor.store.header(1),
             height=height,
+            history_root=merkle_root(history),
             time_ms=tip_ms if validators is next_validators else START_MS,
             validators_hash=validators.hash,
             next_validators_hash=next_validators.hash,
@@ -53,9 +56,11 @@ def lost_steps(node, *validator_sets, first_height=3, tip_ms=LATER_MS):
             Seal(index, sign_seal(keys[key], header.chain_id, height, 0, header.hash))
             for index, key in enumerate(validators.keys[: validators.quorum])
         ]
+        certificate = CommitCertificate(height, 0, header.hash, seals)
         steps.append(
-            Step(header, CommitCertificate(height, 0, header.hash, seals), list(validators.validators))
+            Step(header, certificate, list(validators.validators), inclusion_proof(history, height - 1))
         )
+        history.append(header.hash)
     return steps
 
 
@@ -142,6 +147,7 @@ def test_a_long_succession_keeps_the_latest_steps_that_fit_in_a_frame():
         set_changes=lambda after_height, before_height: range(1, before_height),
         header=lambda height: replace(tip.header, height=height),
         certificate=lambda height: tip.certificate,
+        history_proof=lambda height, size: tip.ancestry,
         validators=lambda validators_hash: members(VALIDATORS_MAX),
     )
     body = succession.encode(store)
@@ -149,3 +155,25 @@ def test_a_long_succession_keeps_the_latest_steps_that_fit_in_a_frame():
     assert FRAME_BYTES_MAX / 2 < len(body) <= FRAME_BYTES_MAX
     assert steps[-1].header.height == 100
     assert succession.encode(node.executor.store) is None
+
+
+async def test_a_discarded_block_and_the_recovered_chains_own_tip_stop_nobody():
+    node = recovered_node(4)
+    node.grow(1, 10_000, generation=RECOVERY_MS // 1000)
+    own_validators, own_tip = node.harness.validators, node.tip_message()
+    discarded_step, lost_tip = lost_steps(node, own_validators, own_validators)
+    for ancestry in (None, lost_tip.ancestry, node.executor.store.history_proof(3, 4)):
+        own_step = Step(own_tip.header, own_tip.certificate, discarded_step.validators, ancestry)
+        with pytest.raises(PeerFault, match="does not descend"):
+            await deliver(node, [discarded_step, own_step])
+    require_voting(node)
+
+
+async def test_a_succession_from_a_real_store_proves_its_ancestry(monkeypatch):
+    node, member = recovered_node(4), WatchedNode(1, 9)
+    member.grow(1, LATER_MS - START_MS)
+    monkeypatch.setattr(type(member.executor.store), "set_changes", lambda *arguments: [1, 4, 7])
+    await HandoverCourier(node.executor, None, node.watch).receive(
+        b"", succession.encode(member.executor.store)
+    )
+    assert not node.replica.can_vote
