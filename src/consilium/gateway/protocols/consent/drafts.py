@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from html import escape
 from typing import Any, Final, NamedTuple
 
@@ -29,6 +30,7 @@ from consilium.gateway.protocols.consent.schema import LIFETIME_MS, PROPOSALS, S
 from consilium.gateway.shared.state import rows
 from consilium.ingest import denials
 from consilium.ingest.consent.actors import identities_in, references_in
+from consilium.ingest.consent.choices import review_reason
 from consilium.ingest.consent.fhir_import import DEFAULT_PURPOSES, Known, placeholder_class_map, read_consent
 from consilium.ingest.consent.normalisation import consent_from_json
 from consilium.ingest.consent.terminology import ConsentRefused
@@ -87,10 +89,15 @@ class Drafts:
         await self._database.run(self._store, patient, proposal_id, file)
         return ProposedConsent(PREFIX + proposal_id.hex(), patient, file, description, self._clock_s())
 
-    async def request_review(self, session: Session, proposal: ProposedConsent, reason: str) -> None:
-        """Open a review item for a proposal whose sender believes that its restriction is in force."""
-        finding = denials.not_applied(proposal.patient, {"id": proposal.id}, denials.SOURCE, reason)
-        await denials.Denials(session, self._database).hold(finding)
+    async def request_review(
+        self, session: Session, proposal: ProposedConsent, sent_consent: dict[str, Any]
+    ) -> None:
+        """Open a review item if a proposal's sender believes that it restricts sharing. A repetition opens none."""
+        if reason := review_reason(sent_consent):
+            finding = denials.not_applied(proposal.patient, sent_consent, denials.SOURCE, reason)
+            await denials.Denials(session, self._database).hold(
+                replace(finding, label=f"Consent {proposal.id}")
+            )
 
     async def find(self, session: Session, consent_id: str) -> ProposedConsent | None:
         """Return a proposal by its Consent id, or None if it is unknown or has expired."""

@@ -49,7 +49,7 @@ from consilium.gateway.shared.gate.token_limits import (
     require_patient,
     require_scope,
 )
-from consilium.ingest.consent.choices import is_denial, review_reason
+from consilium.ingest.consent.choices import is_denial
 from consilium.ledger.errors import Refused
 
 _OPERATION: Final = "urn:consilium:operation:"
@@ -132,8 +132,9 @@ class _ConsentHandlers:
         if not covers_patient(requester, proposal.patient):
             await self._drafts.withdraw(proposal.id)
             raise Refused("gateway.denied")
-        if isinstance(resource, dict) and (reason := review_reason(resource)):
-            await self._drafts.request_review(requester.session, proposal, reason)
+        # An app that can only propose expects no effect, and must not be able to fill the review queue.
+        if isinstance(resource, dict) and opt_outs.may_apply(requester):
+            await self._drafts.request_review(requester.session, proposal, resource)
         location = f"{base_of(request)}/Consent/{proposal.id}"
         return await fhir_response(
             request, drafts.as_resource(proposal), status=201, headers={hdrs.LOCATION: location}

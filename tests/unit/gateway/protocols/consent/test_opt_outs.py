@@ -370,6 +370,16 @@ async def test_a_posted_permit_that_also_restricts_sharing_needs_review(ward, ro
     assert "both permits and denies" in item.description.message
 
 
+@pytest.mark.parametrize(("scope", "item_count"), [("user/*.cruds", 1), ("user/*.rs user/Consent.c", 0)])
+async def test_repeated_proposals_do_not_fill_the_review_queue(ward, scope, item_count):
+    exception = {"type": "deny", "actor": recipient(ward.care.south.identity)}
+    provision = {"type": "permit", "period": {"end": "2099-12-31"}, "provision": [exception]}
+    ward.desk.log_in("app", scope, None)
+    for _ in range(3):
+        await ward.post(201, provision=provision, policyRule=coded("v3-ActCode", "OPTIN"))
+    assert len(ward.review_items()) == item_count
+
+
 @pytest.mark.parametrize("case", ["outage", "research", "named"])
 async def test_a_merge_needs_review_unless_the_denials_are_known_to_agree(ward, monkeypatch, case):
     await ward.admit(DUPLICATE)
