@@ -208,9 +208,18 @@ async def a_stop_is_confirmed_only_by_the_issuer(world):
 
 
 async def a_pharmacy_that_cannot_read_the_chart_is_warned(world):
-    for name, readers, is_warned in (("Wilma", ("North", "South"), False), ("Xenia", ("North",), True)):
+    for name, readers, medicine, is_warned in (
+        ("Wilma", ("North", "South"), "Ramipril 5 mg", False),
+        ("Xenia", ("North",), "Ramipril 5 mg", True),
+        (
+            "Yara",
+            ("North", "South"),
+            "Sertraline 50 mg",
+            True,
+        ),  # The default consent omits sensitive records.
+    ):
         patient = await Patient.enrol(world, name, readers)
-        token, _ = await patient.prescribe(patient.order("Ramipril 5 mg"), chart=False)
+        token, _ = await patient.prescribe(patient.order(medicine), chart=False)
         reply = await world.http(PHARMACIST).post("/staff/desk/prescription/look", {"slip": token})
         assert reply.accepted().json["is_stop_unchecked"] == is_warned, name
         for operation in ("Task/$fetch", "MedicationDispense/$dispense"):

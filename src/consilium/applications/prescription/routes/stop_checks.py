@@ -11,14 +11,14 @@ import asyncio
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from consilium.appkit import Desk, PersonChart
+from consilium.appkit import Desk, PersonChart, sensitivity
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.errors import STOPPED
 from consilium.applications.prescription.model.delivery import STOP_UNCHECKED, SharedStop
 from consilium.applications.prescription.model.document import Text, account_of
 from consilium.applications.prescription.routes.decision_lines import CHART_TYPES
 from consilium.applications.prescription.workflows import chart_entries
-from consilium.formats import day_of, decision_records, decision_support, strict
+from consilium.formats import day_of, decision_records, decision_support, encode_document, strict
 from consilium.ledger.api import Refused
 
 CHART_TIMEOUT_S: Final = 5.0
@@ -41,9 +41,10 @@ async def check(context: Desk, status: SlipStatus) -> StopCheck:
             async with asyncio.timeout(CHART_TIMEOUT_S):
                 person = await context.institution_chart(account, CHART_TYPES)
             now_ms = context.session.clock_ms
-            stop = await asyncio.to_thread(_stop_in, person, status, status.text, account, now_ms)
-            if stop or not person.gaps:
+            if stop := await asyncio.to_thread(_stop_in, person, status, status.text, account, now_ms):
                 return StopCheck(stop)
+            if await asyncio.to_thread(_would_show_stop, person, status, status.text, account, now_ms):
+                return StopCheck()
     strict.note(STOP_UNCHECKED)
     return StopCheck(is_incomplete=True)
 
@@ -52,6 +53,16 @@ async def require_not_stopped(context: Desk, status: SlipStatus) -> None:
     """Raise Refused `prescription.stopped` if the chart has overruled a prescription."""
     if stop := (await check(context, status)).stop:
         raise STOPPED(f"a prescriber {stop.status} this medicine on {stop.day}")
+
+
+def _would_show_stop(
+    person: PersonChart, status: SlipStatus, text: Text, account: bytes, now_ms: int
+) -> bool:
+    """Return whether the pharmacy has read every part of the chart that could hold the stop. This blocks."""
+    request = chart_entries.request(status, text, account, now_ms)
+    return not person.gaps and (
+        person.has_all_sensitive or not sensitivity.categories_of(encode_document(request))
+    )
 
 
 def _stop_in(
