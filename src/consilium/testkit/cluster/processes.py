@@ -59,6 +59,14 @@ class ProcessMark(msgspec.Struct, frozen=True):
             return True
         return False
 
+    def children(self) -> list[ProcessMark]:
+        """Return the processes that this one has started. Only Linux lists them."""
+        child_ids: list[str] = []
+        for path in Path(f"/proc/{self.pid}/task").glob("*/children") if self.alive else ():
+            with contextlib.suppress(OSError):  # The thread has ended.
+                child_ids += path.read_text("ascii").split()
+        return [mark_of(int(child_id)) for child_id in child_ids]
+
     def wait(self, timeout_s: float) -> bool:
         """Wait until the process exits, and return False on timeout.
 

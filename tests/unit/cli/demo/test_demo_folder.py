@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 import pytest
 
 from consilium.cli.demo import demo_folder
 from consilium.ledger.errors import Refused
+from consilium.testkit.cluster import processes
 from consilium.testkit.cluster.folder import create_cluster
 
 
@@ -36,6 +38,18 @@ def test_removing_the_demo_network_deletes_its_folder(tmp_path: Path) -> None:
     assert demo_folder.remove_network(tmp_path / "demo") == 0
     assert demo_folder.remove_network(tmp_path / "demo") == 0
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.integration
+def test_removing_the_demo_network_ends_a_gateway_that_has_no_pid_file_yet(tmp_path: Path) -> None:
+    create_cluster(folder := tmp_path / "demo", 1, network=demo_folder.NETWORK)
+    program = ("sh", "-c", "sleep 60 & wait")
+    roles = processes.start_node(folder, owned=True, program=program, pid_file=demo_folder.ROLES_PID_FILE)
+    while not (gateways := roles.mark.children()):
+        time.sleep(processes.POLL_S)
+    demo_folder.remove_network(folder)
+    roles.wait(demo_folder.END_TIMEOUT_S)
+    assert [gateway.alive for gateway in gateways] == [False]
 
 
 def test_the_demo_folder_cannot_be_locked_twice(tmp_path: Path) -> None:
