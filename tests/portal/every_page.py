@@ -33,8 +33,8 @@ ALL_VIEWS: Final = tuple(
 COLOUR_RULES: Final = ("color-contrast", "link-in-text-block")
 """A theme changes only colours, so only these of axe's rules can depend on it."""
 TAB_STOPS: Final = 4
-NOT_IN_DEMO: Final = {"abroad"}
-"""This page needs a second network. The federation's cluster test checks it."""
+NOT_IN_DEMO: Final = {"abroad", "letters"}
+"""These pages need a second network or a withheld letter. The tests of those features check them."""
 DECLARATION: Final = re.compile(r'\bname: "([\w-]+)",.*\belement: ')
 LIST_PAGES: Final = (
     """() => document.querySelector("cs-portal").pages.map((page) => [page.name, Boolean(page.isHidden)])"""
@@ -104,7 +104,8 @@ class PageSurvey:
         views = list(self.views)
         await self._check(visitor, first_page, is_staff, views)
         for name, is_hidden in await visitor.page.evaluate(LIST_PAGES):
-            if (is_staff, name) in self.visited or (is_staff and is_hidden and not paths):
+            is_unreachable = is_staff and is_hidden and (not paths or name in NOT_IN_DEMO)
+            if (is_staff, name) in self.visited or is_unreachable:
                 continue
             views.reverse()  # The next page opens in the last view, which saves drawing it once more.
             await visitor.page.set_viewport_size({"width": views[0].width, "height": 900})
