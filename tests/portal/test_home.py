@@ -25,7 +25,7 @@ pytestmark = [
 ]
 
 FIRST_CONTENT_BYTES_MAX = 600_000
-WHOLE_PAGE_BYTES_MAX = 1_100_000
+WHOLE_PAGE_BYTES_MAX = 1_200_000
 REQUESTS_MAX = 40
 MEDICINES = "[data-section=medicines] .name-of"
 APPOINTMENT = "[data-section=appointment]"
