@@ -171,6 +171,18 @@ class Region:
             )
         await self.world.settle()
 
+    async def merge(self, hospital, survivor, duplicate):
+        survivor_id, duplicate_id = (self.account(hospital, one).hex() for one in (survivor, duplicate))
+        options = ("--patient", survivor_id, "--duplicate", duplicate_id, "--reason", "She says so")
+        merge = await self.member(hospital).command("merges", "create", *options)
+        await self.wait(15)
+        return merge["id"]
+
+    async def doubtful_providers(self, hospital, patient):
+        path = f"/staff/charts/{self.account(hospital, patient).hex()}"
+        status = await self.world.http(f"{hospital}-doctor").post(path, {"automated": False})
+        return status.accepted().json.get("exchange", {}).get("doubtful", [])
+
     async def pass_days(self, days):
         for _ in range(0, days, 5):
             await self.world.network.jump(5 * DAY_S)
@@ -668,6 +680,66 @@ async def an_admission_into_another_hospitals_account_is_confirmed_once_she_has_
         assert not await region.is_treated(patient, by=NORTH, at=SOUTH)
 
 
+async def merged_accounts_are_all_found_by_a_later_search(region):
+    alma, duplicate = Patient("Alma", "Rosenqvist", "19520704"), Patient("Alma", "Rosenqvist", "19520704", "")
+    await region.admit(alma, North="Latex")
+    await region.admit(duplicate, North="Penicillin")
+    await region.merge(NORTH, alma, duplicate)
+    await region.admit(alma, South="")
+    await region.wait()
+    assert await region.allergies(SOUTH, alma) == ["Latex", "Penicillin"]
+    assert await region.doubtful_providers(SOUTH, alma) == []
+
+
+async def merged_accounts_join_an_earlier_link_until_the_merge_is_undone(region):
+    cora, duplicate = Patient("Cora", "Pellegrino", "19630119"), Patient("Cora", "Ashdown", "19630119", "")
+    await region.admit(duplicate, North="Penicillin")
+    await region.admit(cora, North="Latex", South="")
+    assert await region.allergies(SOUTH, cora) == ["Latex"]
+    number = await region.merge(NORTH, cora, duplicate)
+    assert await region.allergies(SOUTH, cora) == ["Latex", "Penicillin"]
+    await region.member(NORTH).command("merges", "undo", str(number), "--reason", "They differ")
+    await region.wait(15)
+    assert [await region.allergies(hospital, cora) for hospital in (NORTH, SOUTH)] == [["Latex"]] * 2
+    assert await region.allergies(NORTH, duplicate) == ["Penicillin"]
+    items = json.loads(await region.inbox(SOUTH))["items"]
+    account = region.account(SOUTH, cora).hex()
+    assert "wrong-link" in [item["kind"] for item in items if item["patient"]["id"] == account]
+
+
+async def merged_accounts_at_both_hospitals_form_one_chart(region):
+    dora, duplicate = Patient("Dora", "Winterhalter", "19570322"), Patient("Dora", "Ekdahl", "19570322", "")
+    await region.admit(duplicate, North="Penicillin")
+    await region.admit(duplicate, South="Aspirin")
+    await region.admit(dora, North="Latex", South="")
+    for hospital in (NORTH, SOUTH):
+        await region.merge(hospital, dora, duplicate)
+    for hospital in (NORTH, SOUTH):
+        assert await region.allergies(hospital, dora) == ["Aspirin", "Latex", "Penicillin"]
+
+
+async def merged_accounts_wait_for_a_reviewer_if_they_differ_or_the_reader_is_confidential(region):
+    fay, other_number = Patient("Fay", "Lindgren", "19740509"), Patient("Faye", "Moreau", "19790812")
+    gwen, duplicate = Patient("Gwen", "Takahashi", "19680927"), Patient("Gwen", "Orlov", "19680927", "")
+    await region.admit(fay, North="", South="")
+    await region.admit(gwen, North="")
+    await region.send(SOUTH, gwen, extra=["PD1||||||||||||Y"])
+    await region.wait()
+    await region.choose(SOUTH, gwen, "agreed")
+    for patient, retired in ((fay, other_number), (gwen, duplicate)):
+        await region.admit(retired, North="Penicillin")
+        await region.merge(NORTH, patient, retired)
+        assert await region.allergies(SOUTH, patient) == []
+        assert await region.doubtful_providers(SOUTH, patient) == [NORTH]
+        assert await region.doubtful_providers(NORTH, patient) == []
+        accounts = region.account(SOUTH, patient), region.account(NORTH, retired)
+        region.transact(SOUTH, matches.review, *accounts, "Rosa", is_same_person=True)
+        await region.wait(15)
+        assert await region.allergies(SOUTH, patient) == ["Penicillin"]
+        assert await region.doubtful_providers(SOUTH, patient) == []
+        assert region.transact(NORTH, matches.find, *reversed(accounts)).is_private == (patient is gwen)
+
+
 SCENARIOS = {
     "opt-in": (
         an_admission_into_another_hospitals_account_is_confirmed_once_she_has_agreed,
@@ -697,6 +769,10 @@ SCENARIOS = {
         two_refusals_are_lifted_by_agreeing_at_both_hospitals,
         a_refusal_outlasts_its_linked_account_and_a_restore,
         a_link_to_a_confidential_provider_is_not_among_her_general_records,
+        merged_accounts_are_all_found_by_a_later_search,
+        merged_accounts_join_an_earlier_link_until_the_merge_is_undone,
+        merged_accounts_at_both_hospitals_form_one_chart,
+        merged_accounts_wait_for_a_reviewer_if_they_differ_or_the_reader_is_confidential,
         a_treatment_is_renewed_during_a_stay_and_ends_after_it,
     ),
 }

@@ -52,6 +52,7 @@ class LinkRequests:
                 self.transaction, replace(match, state="linked", link=request.link, time_ms=self.now_ms)
             )
             work.request(self.transaction, match.account)
+            matches.queue_merged_accounts(self.transaction, match.account)
         elif match.state != "linked":
             raise Refused("discovery.bad_request", "the match has become doubtful")
 

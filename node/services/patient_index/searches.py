@@ -12,6 +12,7 @@ from consilium.client.discovery import permissions, queries
 from consilium.client.discovery.messages import Search
 from consilium.client.discovery.queries import NO_MATCH, Answer, Query
 from consilium.client.linking import document
+from consilium.client.linking.person import Person
 from consilium.client.wallet import Wallet
 from consilium.contracts.people import choices, identity
 from consilium.contracts.records.tombstones import patient_erased
@@ -25,6 +26,7 @@ from consilium.node.services.patient_index import directory
 from consilium.node.services.patient_index.api import LookupLogEntry
 
 LINK_REASON: Final = "The two providers have matched their registrations."
+_GRADES: Final = ("certain", "doubtful", "none")
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,17 +53,45 @@ class Searcher:
             return queries.encrypt_answer(None, NO_MATCH)
         query, key = opened
         is_askers = choices.holder_of(self.state, query.account) == self.member != self.wallet.identity
-        return queries.encrypt_answer(key, self._grade(query, candidates) if is_askers else NO_MATCH)
+        if not is_askers:
+            return queries.encrypt_answer(key, NO_MATCH)
+        if query.merged_with is not None:
+            return queries.encrypt_answer(key, self._extend_link(query, query.merged_with))
+        return queries.encrypt_answer(key, self._grade(query, candidates))
+
+    def _extend_link(self, query: Query, linked_account: bytes) -> Answer:
+        """Offer a link to an account that the asker has merged with a linked one, or else ask for a review.
+
+        The asker already knows of this patient. If her care here is confidential, a reviewer must still agree, because
+        a wrong merge would reveal that care to a stranger.
+        """
+        transaction = self.transaction
+        links = [
+            match
+            for match in matches.of_other(transaction, linked_account)
+            if (match.state, match.member) == ("linked", self.member)
+        ]
+        link = min(links, key=lambda match: (match.merged_with is not None, match.account), default=None)
+        if link is None or (patient := registrations.find(transaction, link.account)) is None:
+            return NO_MATCH
+        entry = LookupLogEntry(self.now_ms, self.member, self.member)
+        directory.add_match(transaction, patient.account, self.digest, entry)
+        query = replace(query, is_private=query.is_private or link.is_private)
+        person = people.person_in(transaction, patient.account, self.state)
+        match = self._match_for(query, patient, matches.find(transaction, patient.account, query.account))
+        if match.state == "rejected" or self._would_reach_representative(query, person):
+            return NO_MATCH
+        if _is_settled(match) or not (self._is_hidden(person) or self._needs_review(query, match)):
+            return self._offer(match)
+        matches.save(transaction, replace(match, state="doubtful"))
+        return Answer("doubtful")
 
     def _grade(self, query: Query, candidates: list[Registration]) -> Answer:
         transaction = self.transaction
         stored_matches = {match.account: match for match in matches.of_other(transaction, query.account)}
-        patients = self._one_per_patient(candidates, stored_matches)
+        patients = self._one_per_patient(query, candidates, stored_matches)
         settled_accounts = [
-            account
-            for account, match in stored_matches.items()
-            if account in patients
-            and (match.state == "linked" or (match.state == "certain" and match.reviewer))
+            account for account, match in stored_matches.items() if account in patients and _is_settled(match)
         ]
         grade, accounts = (
             ("certain", settled_accounts[:1])
@@ -94,14 +124,31 @@ class Searcher:
         return Answer("doubtful") if found else NO_MATCH
 
     def _one_per_patient(
-        self, candidates: list[Registration], stored_matches: dict[bytes, Match]
+        self, query: Query, candidates: list[Registration], stored_matches: dict[bytes, Match]
     ) -> dict[bytes, Registration]:
-        """Drop the patients whom a reviewer has ruled out, and let one registration stand for merged accounts."""
+        """Drop the patients whom a reviewer has ruled out, and let one registration stand for merged accounts.
+
+        That is the one that fits best. Once it is linked, the others ask to join its link.
+        """
         patients: dict[bytes, Registration] = {}
-        for candidate in sorted(
-            candidates, key=lambda patient: (patient.account not in stored_matches, patient.account)
-        ):
-            merged = people.person_in(self.transaction, candidate.account).merged
+        frequency = partial(registrations.frequency, self.transaction)
+        merged_by_account = {
+            candidate.account: people.person_in(self.transaction, candidate.account).merged
+            for candidate in candidates
+        }
+
+        def rank(patient: Registration) -> tuple[bool, int, bool, bytes]:
+            stored, is_merged = (
+                stored_matches.get(patient.account),
+                len(merged_by_account[patient.account]) > 1,
+            )
+            grade = (
+                discovery.grade(query.demographics, patient.demographics, frequency) if is_merged else "none"
+            )
+            return not (stored and _is_settled(stored)), _GRADES.index(grade), stored is None, patient.account
+
+        for candidate in sorted(candidates, key=rank):
+            merged = merged_by_account[candidate.account]
             is_rejected = any(
                 account in stored_matches and stored_matches[account].state == "rejected"
                 for account in merged
@@ -113,20 +160,25 @@ class Searcher:
     def _may_reveal(self, patient: Registration, query: Query) -> bool:
         """Return whether the asker may learn that the institution knows this patient."""
         state, person = self.state, people.person_in(self.transaction, patient.account, self.state)
-        merged_patients = filter(
-            None, (registrations.find(self.transaction, account) for account in person.merged)
-        )
         return (
-            not schema.setting(self.transaction, schema.PART_2)
-            and not any(merged_patient.is_hidden for merged_patient in merged_patients)
+            not self._is_hidden(person)
             and not patient.endings
             and choices.holder_of(state, patient.account) == self.wallet.identity
             and identity.standing(state, patient.account) is None
             and not patient_erased(state, patient.account)
             and permissions.may_answer(state, person.accounts, query.account)
-            and not (query.is_private and permissions.is_represented(state, person.accounts, self.now_ms))
+            and not self._would_reach_representative(query, person)
             and not permissions.denies(state, person.accounts, self.member, self.now_ms)
         )
+
+    def _is_hidden(self, person: Person) -> bool:
+        merged_patients = (registrations.find(self.transaction, account) for account in person.merged)
+        return bool(schema.setting(self.transaction, schema.PART_2)) or any(
+            patient.is_hidden for patient in filter(None, merged_patients)
+        )
+
+    def _would_reach_representative(self, query: Query, person: Person) -> bool:
+        return query.is_private and permissions.is_represented(self.state, person.accounts, self.now_ms)
 
     def _match_for(self, query: Query, patient: Registration, stored: Match | None) -> Match:
         if stored is not None and stored.state == "linked":
@@ -150,10 +202,18 @@ class Searcher:
         )
 
     def _needs_review(self, query: Query, match: Match) -> bool:
-        return query.needs_review or match.needs_review or matches.conflicts(self.transaction, match)
+        return (
+            query.needs_review
+            or match.needs_review
+            or matches.conflicts(self.transaction, match, is_merged=query.merged_with is not None)
+        )
 
     def _offer(self, match: Match) -> Answer:
         link = document.create_link(self.chain_id, (match.account, match.other), self.now_ms, LINK_REASON)
         match, link = matches.signed(match, link, self.wallet)
         matches.save(self.transaction, match if match.state == "linked" else replace(match, state="certain"))
         return Answer("certain", link.to_json(), match.own_demographics, is_reviewed=bool(match.reviewer))
+
+
+def _is_settled(match: Match) -> bool:
+    return match.state == "linked" or (match.state == "certain" and bool(match.reviewer))

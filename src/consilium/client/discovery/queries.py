@@ -39,12 +39,14 @@ class Query(msgspec.Struct, frozen=True):
     """The requester's account of a patient, and her demographics. `needs_review` rules out an automatic link.
 
     `is_private` says that her representatives and the addressee's staff must not learn of the requester without her.
+    `merged_with` is an account that is already linked, and with which the requester's staff have merged this one.
     """
 
     account: Bytes16
     demographics: Demographics
     needs_review: bool = False
     is_private: bool = False
+    merged_with: Bytes16 | None = None
 
 
 class Answer(msgspec.Struct, frozen=True):

@@ -42,6 +42,7 @@ class Match(msgspec.Struct, frozen=True):
         reviewer: The name of the person who has confirmed or rejected the pair.
         must_tell: Whether the other provider still needs the link, or news of the review.
         was_undone: Whether the pair was linked, and proved to be two people.
+        merged_with: Our account whose link to `other` this pair has joined, because staff have merged the two.
     """
 
     account: bytes
@@ -60,6 +61,7 @@ class Match(msgspec.Struct, frozen=True):
     reviewer: str = ""
     must_tell: bool = False
     was_undone: bool = False
+    merged_with: bytes | None = None
 
 
 def find(transaction: DatabaseTransaction, account: bytes, other: bytes) -> Match | None:
@@ -89,6 +91,22 @@ def certain_accounts(transaction: DatabaseTransaction, account: bytes) -> dict[b
     } | {match.other: match.member for match in of_account(transaction, account) if match.state == "linked"}
 
 
+def of_merged_accounts(transaction: DatabaseTransaction, account: bytes) -> list[Match]:
+    """Return the complete links of the accounts that are merged with this one, unless they rest on a merge too."""
+    return [
+        match
+        for merged_account in people.person_in(transaction, account).other_merged
+        for match in of_account(transaction, merged_account)
+        if match.state == "linked" and not match.must_tell and match.merged_with is None
+    ]
+
+
+def queue_merged_accounts(transaction: DatabaseTransaction, account: bytes) -> None:
+    """Queue the accounts that are merged with this one, because they must join or leave one of its links."""
+    for merged_account in people.person_in(transaction, account).other_merged:
+        work.request(transaction, merged_account)
+
+
 def doubtful(transaction: DatabaseTransaction, skipped_count: int = 0) -> list[Match]:
     """Return a page of the pairs that wait for a reviewer, oldest first."""
     query = sa.select(MATCHES.c.value).where(MATCHES.c.state == "doubtful").order_by(MATCHES.c.day)
@@ -109,12 +127,13 @@ def delete(transaction: DatabaseTransaction, match: Match) -> None:
     transaction.execute(MATCHES.delete().where(_is_pair(transaction, match.account, match.other)))
 
 
-def conflicts(transaction: DatabaseTransaction, match: Match) -> bool:
+def conflicts(transaction: DatabaseTransaction, match: Match, *, is_merged: bool = False) -> bool:
     """Return whether linking a pair would join two accounts that must not be joined without a review.
 
     That is so if the account has a link to another account of the same provider, or to one that a veto separates from
     the new one. It is also so if the other account has a link to another of our patients, or if a link of the account
-    was undone, because a third provider could link itself to both people.
+    was undone, because a third provider could link itself to both people. `is_merged` says that the pair joins a
+    merged account's link, so that a second link to the same provider is expected.
     """
     own_accounts = people.person_in(transaction, match.account).merged
     own_matches = [own_match for account in own_accounts for own_match in of_account(transaction, account)]
@@ -124,7 +143,8 @@ def conflicts(transaction: DatabaseTransaction, match: Match) -> bool:
         rival for rival in own_matches if rival.other != match.other and rival.state in ("certain", "linked")
     ]
     return any(
-        rival.member == match.member or discovery.is_vetoed(rival.demographics, match.demographics)
+        (rival.member == match.member and not is_merged)
+        or discovery.is_vetoed(rival.demographics, match.demographics)
         for rival in rivals
     ) or any(
         rival.state in ("certain", "linked") and rival.account not in own_accounts
@@ -192,9 +212,11 @@ def end_link(
             reviewer=match.reviewer if is_wrong else "",
             must_tell=False,
             was_undone=is_wrong,
+            merged_with=None,
         ),
     )
     work.request(transaction, match.account)
+    queue_merged_accounts(transaction, match.account)
     for account in people.person_in(transaction, match.account).merged if is_wrong else ():
         for other_match in of_account(transaction, account):
             end_link(transaction, other_match, now_ms, is_wrong=False)

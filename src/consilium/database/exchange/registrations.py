@@ -54,12 +54,14 @@ class SearchResult(msgspec.Struct, frozen=True):
     """A provider's last answer, and the round of searches that it belongs to.
 
     `is_provisional` means that the provider found nobody while it was still indexing its patients.
+    `merged_link` is the record of a merged account's link, if the search asked to join that link.
     """
 
     grade: Grade
     round: int
     time_ms: int
     is_provisional: bool = False
+    merged_link: bytes = b""
 
 
 class Refuser(msgspec.Struct, frozen=True):

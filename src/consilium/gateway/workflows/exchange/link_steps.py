@@ -44,6 +44,9 @@ async def _complete(turn: Turn, match: Match) -> None:
     ):
         await _end(turn, match, is_wrong=False)  # A correction may have made her another person.
         return
+    if match.merged_with is not None and not await turn.read(_is_still_merged, match):
+        await _end(turn, match, is_wrong=False)
+        return
     if match.must_tell:
         try:
             await _tell(turn, match, messages.CompleteLink(match.link))
@@ -73,6 +76,14 @@ def _is_certain(transaction: DatabaseTransaction, other: Demographics, own: Demo
     return discovery.grade(other, own, partial(registrations.frequency, transaction)) == "certain"
 
 
+def _is_still_merged(transaction: DatabaseTransaction, match: Match) -> bool:
+    """Return whether the merge and the link on which a pair rests are both still in effect."""
+    return any(
+        (merged_match.account, merged_match.other) == (match.merged_with, match.other)
+        for merged_match in matches.of_merged_accounts(transaction, match.account)
+    )
+
+
 def _search_again(transaction: DatabaseTransaction, match: Match, now_ms: int) -> None:
     if matches.find(transaction, match.account, match.other) == match:
         matches.delete(transaction, match)
@@ -92,6 +103,7 @@ async def _tell(turn: Turn, match: Match, request: messages.Request) -> None:
         stored = matches.find(transaction, match.account, match.other)
         if stored is not None and stored.state == match.state:
             matches.save(transaction, replace(stored, must_tell=False))
+            matches.queue_merged_accounts(transaction, match.account)
 
     await turn.members.call(match.member, request)
     await turn.write(note_told)

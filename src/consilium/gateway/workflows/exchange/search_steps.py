@@ -68,20 +68,30 @@ async def search(turn: Turn, standing: Standing) -> bool:
     """Ask the providers that have not answered in this round. Return whether that has linked an account."""
     registration, stored_matches = turn.registration, await turn.read(matches.of_account, turn.account)
     linked_members = {match.member for match in stored_matches if match.state == "linked"}
+    merged_links = {
+        match.member: match for match in await turn.read(matches.of_merged_accounts, turn.account)
+    }
+    merged_records = {member: match.record for member, match in merged_links.items()}
     waiting_members = [
         member
         for member in _permitted_members(turn, standing)
-        if member not in linked_members and _is_due(turn, member)
+        if member not in linked_members
+        and (registration.tags or member in merged_links)
+        and _is_due(turn, member, merged_records.get(member, b""))
     ]
-    if not waiting_members or not registration.tags:
+    if not waiting_members:
         return False
     accounts, is_private = (await turn.people.of(turn.account)).accounts, _is_private(turn)
+    private_members = {member for member, match in merged_links.items() if match.is_private}
     waiting_members = await turn.judge(
         lambda state: [
             member
             for member in waiting_members
             if not permissions.denies(state, accounts, member, turn.now_ms)
-            and not (is_private and permissions.is_represented(state, accounts, turn.now_ms))
+            and not (
+                (is_private or member in private_members)
+                and permissions.is_represented(state, accounts, turn.now_ms)
+            )
         ]
     )
     query = Query(
@@ -90,10 +100,18 @@ async def search(turn: Turn, standing: Standing) -> bool:
         await turn.read(_has_lookalike, registration, turn.session.identity),
         is_private,
     )
-    answers = await ask_each(waiting_members, partial(_search_at, turn, query))
+    answers = await ask_each(
+        waiting_members, lambda member: _search_at(turn, query, member, merged_links.get(member))
+    )
     turn.errors += [answer for answer in answers.values() if isinstance(answer, Refused)]
     results = {
-        member: SearchResult(answer or "none", registration.round, turn.now_ms, is_provisional=answer is None)
+        member: SearchResult(
+            answer or "none",
+            registration.round,
+            turn.now_ms,
+            is_provisional=answer is None,
+            merged_link=merged_records.get(member, b""),
+        )
         for member, answer in answers.items()
         if not isinstance(answer, Refused)
     }
@@ -104,9 +122,11 @@ async def search(turn: Turn, standing: Standing) -> bool:
     return any(result.grade == "certain" for result in results.values())
 
 
-def _is_due(turn: Turn, member: bytes) -> bool:
+def _is_due(turn: Turn, member: bytes, merged_link: bytes) -> bool:
     """Return whether a provider must be asked now. If it must be asked later, this schedules that turn."""
     registration, result = turn.registration, turn.registration.results.get(member)
+    if merged_link != (result.merged_link if result else b""):
+        return bool(merged_link) or registration.round > 0
     if result is None or result.round < registration.round:
         return registration.round > 0
     age_ms = result.time_ms - registration.round_ms
@@ -147,9 +167,17 @@ def _has_lookalike(transaction: DatabaseTransaction, registration: Registration,
     )
 
 
-async def _search_at(turn: Turn, query: Query, member: bytes) -> Grade | None:
-    """Search at one provider, and accept its link. Return None if it has found nobody in an incomplete index."""
-    answer, is_complete = await _ask(turn, member, turn.registration.tags, query)
+async def _search_at(turn: Turn, query: Query, member: bytes, merged_link: Match | None) -> Grade | None:
+    """Search at one provider, and accept its link. Return None if it has found nobody in an incomplete index.
+
+    A duplicate's own details often find nobody, so it uses the tags of a merged account that is already linked there.
+    """
+    tags = turn.registration.tags
+    if merged_link is not None:
+        merged_registration = await turn.read(registrations.find, merged_link.account)
+        tags = merged_registration.tags if merged_registration else tags
+        query = replace(query, merged_with=merged_link.account)
+    answer, is_complete = await _ask(turn, member, tags, query)
     if answer.grade != "certain":
         return answer.grade if is_complete or answer.grade != "none" else None
     link = await _offered_link(turn, member, answer)
@@ -161,12 +189,14 @@ async def _search_at(turn: Turn, query: Query, member: bytes) -> Grade | None:
         turn.now_ms,
         answer.demographics,
         query.demographics,
+        is_private=merged_link is not None and merged_link.is_private,
+        merged_with=query.merged_with,
     )
     grade = await turn.write(_accept, match, link, answer, query, turn.session.wallet)
     if (
         grade == "doubtful"
     ):  # Only this institution knows of the conflict, so the holder must review the pair.
-        await _ask(turn, member, turn.registration.tags, replace(query, needs_review=True))
+        await _ask(turn, member, tags, replace(query, needs_review=True))
     return grade
 
 
@@ -204,7 +234,7 @@ def _accept(
         query.needs_review
         or (stored is not None and stored.needs_review)
         or discovery.is_vetoed(match.own_demographics, match.demographics)
-        or matches.conflicts(transaction, match)
+        or matches.conflicts(transaction, match, is_merged=match.merged_with is not None)
     )
     if is_doubtful and not (answer.is_reviewed or match.reviewer):
         return "doubtful"

@@ -64,6 +64,19 @@ class Searches:
         states = {match.state for match in self.matches if match.is_refusal} - {"rejected"}
         return states == {"doubtful"}
 
+    def waiting_pairs(self, provider: bytes) -> list[Match]:
+        """Return the pairs that wait for a reviewer or a link, even if another account at that provider is linked."""
+        linked_accounts = {match.other for match in self.matches if match.state == "linked"}
+        # A patient who has refused elsewhere has not agreed that staff here learn where she is registered.
+        return [
+            match
+            for match in self.matches
+            if match.member == provider
+            and match.state in ("doubtful", "certain")
+            and not match.is_refusal
+            and match.other not in linked_accounts
+        ]
+
     def status(self, provider: bytes, name: str) -> ProviderStatus:
         """Return what is known about the patient at one provider."""
         status = partial(ProviderStatus, provider.hex(), name)
@@ -73,7 +86,8 @@ class Searches:
         results = [
             (registration, result)
             for registration in self.registrations
-            if (result := registration.results.get(provider)) is not None and not result.is_provisional
+            if (result := registration.results.get(provider)) is not None
+            and not (result.is_provisional or result.merged_link)
         ]
         # Sensitive care may ask for a search that never runs, and the status must not reveal that care.
         is_outdated = all(
@@ -81,12 +95,7 @@ class Searches:
             for registration, result in results
         )
         doubtful_times_ms = [result.time_ms for _, result in results if result.grade == "doubtful"]
-        # A patient who has refused elsewhere has not agreed that staff here learn where she is registered.
-        doubtful_times_ms += [
-            match.time_ms
-            for match in pairs
-            if match.state in ("doubtful", "certain") and not match.is_refusal
-        ]
+        doubtful_times_ms += [match.time_ms for match in self.waiting_pairs(provider)]
         if doubtful_times_ms:
             return status("doubtful", max(doubtful_times_ms), is_outdated=is_outdated and bool(results))
         if is_outdated:
@@ -156,7 +165,11 @@ class SearchStatus:
             partial(choices.choice_of, patient=account)
         )
         summary = ChartSummary(
-            [provider.name for provider in providers if provider.state == "doubtful"],
+            [
+                provider.name
+                for provider in providers
+                if provider.state == "doubtful" or searches.waiting_pairs(bytes.fromhex(provider.id))
+            ],
             [provider.name for provider in providers if provider.state == "not-searched"],
             choice is None and rule.default == "opt-in",
         )
