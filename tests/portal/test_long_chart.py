@@ -60,6 +60,7 @@ async def test_the_first_screen_has_what_matters_and_the_doctor_acts_on_it(visit
         await page.get_by_role("button", name="Acknowledge these values: Metabolic panel").click()
         await expect(page.locator(".critical-count")).to_have_count(0)
 
+        await _retype_medicine(demo, visitor, patient.account)
         await _accept_outside_records(demo, visitor)
 
 
@@ -69,6 +70,12 @@ async def _retype_allergy(page):
     await line.locator("summary").first.click()
     await line.get_by_role("link", name="Correct or withdraw").click()
     await page.locator("input[name='/code']").fill("Rubber gloves")
+    await _save_without_code(page)
+    await page.go_back()
+    await expect(page.locator(".alerts")).to_contain_text("Rubber gloves")
+
+
+async def _save_without_code(page):
     agreement, save = page.get_by_label("new name without a code"), page.locator("form button").first
     await agreement.wait_for()
     await save.click()
@@ -76,8 +83,25 @@ async def _retype_allergy(page):
     await agreement.check()
     await save.click()
     await page.locator(".success-banner").wait_for()
-    await page.go_back()
-    await expect(page.locator(".alerts")).to_contain_text("Rubber gloves")
+
+
+async def _retype_medicine(demo, visitor, account):
+    """Rename a coded medicine, which loses its code only after the doctor has agreed."""
+    page, coding = visitor.page, {"system": "http://www.nlm.nih.gov/research/umls/rxnorm", "code": "197889"}
+    statement = {
+        "resourceType": "MedicationStatement",
+        "status": "active",
+        "subject": {"reference": f"Patient/{account.hex()}"},
+        "medicationCodeableConcept": {"coding": [coding], "text": "Lithium 300 mg"},
+    }
+    await demo.network.request("doctor", "POST", "/fhir/MedicationStatement", statement)
+    await demo.reopen(visitor, f"chart/{account.hex()}")
+    await open_section(page, "medications")
+    line = page.locator("cs-item", has_text="Lithium")
+    await line.locator("summary").first.click()
+    await line.get_by_role("link", name="Correct or withdraw").click()
+    await page.locator("input[name='/medicationCodeableConcept']").fill("Litium 450 mg")
+    await _save_without_code(page)
 
 
 async def _accept_outside_records(demo, visitor):

@@ -1,4 +1,4 @@
-// Offers codes from the institution's tables while a clinician types an allergen or a problem (gateway/workflows/staff/codes.py).
+// Offers codes from the institution's tables while a clinician types an allergen, a problem or a medicine (gateway/workflows/staff/codes.py).
 
 import type { ReactiveControllerHost } from "lit";
 import type { Field } from "../parts/form.ts";
@@ -37,7 +37,7 @@ export class CodeSuggestions {
     this.#host = host;
   }
 
-  /** Removes the suggestions as soon as the text changes, so that a code never outlives the text for which it was chosen. */
+  /** Removes the suggestions as soon as the text changes, so that a code never outlives the text for which it was chosen. An empty `kind` has no suggestions. */
   search({ fhir }: Shift, kind: string, text: string, choice: string): void {
     const query = `${kind} ${text}`;
     this.#isCoded = query === this.#query && !["", AS_TYPED].includes(choice);
@@ -45,7 +45,7 @@ export class CodeSuggestions {
     if (query === this.#query) return;
     [this.#query, this.#codings] = [query, []];
     clearTimeout(this.#timer);
-    if (text.length < TEXT_CHARS_MIN || text.length > TEXT_CHARS_MAX) return;
+    if (!kind || text.length < TEXT_CHARS_MIN || text.length > TEXT_CHARS_MAX) return;
     this.#timer = window.setTimeout(async () => {
       // If the gateway does not answer, the clinician can still record the text.
       const response = await fhir.post(fhir.base.replace(/fhir$/, "staff/codes/_search"), { kind, text }).catch(() => null);

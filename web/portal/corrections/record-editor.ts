@@ -19,7 +19,7 @@ import { banner } from "../work/patient.js";
 import { correctionPatch, type EditableValue, editableValues, ORDER_TYPES, type PatchOperation, withdrawalPatch } from "./record-edits.ts";
 import { t } from "./texts.ts";
 
-const CODED_KINDS: Record<string, string> = { AllergyIntolerance: "allergy", Condition: "problem" };
+const CODED_KINDS: Record<string, string> = { AllergyIntolerance: "allergy", Condition: "problem", MedicationAdministration: "medicine", MedicationStatement: "medicine" };
 
 function fieldOf({ path, label, detail, kind, value, choices = [] }: EditableValue): Field {
   const common = { name: path, label: `${t(`correct.field.${label}`)}${detail && ` (${detail})`}` };
@@ -41,7 +41,7 @@ class RecordEditor extends Part {
   /** The patient's account and the record's id. */
   declare path: string[];
   declare confirmation: string | undefined;
-  /** The changed name of an allergy or a problem. */
+  /** The changed name of the record, such as its allergen or its drug. */
   declare newName: string | undefined;
   readonly #suggestions = new CodeSuggestions(this);
   protected readonly controller = new SourceController(this, () => this.#source);
@@ -86,9 +86,9 @@ class RecordEditor extends Part {
 
   #correction(record: SourceRecord): unknown {
     const editable = editableValues(record.resource);
-    const kind = CODED_KINDS[record.resource.resourceType];
-    const nameValue = editable.find(({ path }) => kind && path === "/code");
-    this.#suggestions.hadCode ||= codes(record.resource.code).length > 0;
+    const kind = CODED_KINDS[record.resource.resourceType] ?? "";
+    const nameValue = editable.find((value) => value.kind === "concept" && value.label === "name");
+    this.#suggestions.hadCode ||= codes(nameValue && record.resource[nameValue.path.slice(1)]).length > 0;
     const fields = editable.flatMap((value) => (value !== nameValue ? [fieldOf(value)]
       : [{ ...fieldOf(value), hint: undefined }, ...(this.newName ? this.#suggestions.fields() : [])]));
     const change = (values: FormValues): void => {

@@ -1,4 +1,4 @@
-"""Find the code of a problem or an allergen in the loaded tables, by the beginnings of its words or its code."""
+"""Find the code of a problem, an allergen or a medicine in the tables, by the beginnings of its words or code."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from consilium.formats.terminology.chart_lists import BANNER_ALERTS
 from consilium.formats.terminology.codes import Code
 from consilium.formats.terminology.tables import DrugTable, Tables, ValueSet
 
-Kind = Literal["allergy", "problem"]
+Kind = Literal["allergy", "medicine", "problem"]
 _WORD: Final = re.compile(r"[\w.]+")
 _SYSTEM_URLS: Final = {
     ATC: "http://www.whocc.no/atc",
@@ -60,12 +60,16 @@ def _prefixes(text: str) -> list[str]:
 def _named_codes(tables: Tables, kind: Kind) -> Iterator[tuple[str, str, str]]:
     """Yield the system, code and name of each candidate. Only a value set's name says what a SNOMED CT code is."""
     for table in tables.tables:
-        if isinstance(table, ValueSet) and (table_name := table.name.casefold()) != BANNER_ALERTS:
+        if (
+            isinstance(table, ValueSet)
+            and kind != "medicine"
+            and (table_name := table.name.casefold()) != BANNER_ALERTS
+        ):
             if ("allerg" if kind == "allergy" else "problem") in table_name:
                 yield from table.names
             elif kind == "problem":
                 yield from (row for row in table.names if Code.of(*row[:2]).system in (ICD_9, ICD_10))
-        elif isinstance(table, DrugTable) and kind == "allergy":
+        elif isinstance(table, DrugTable) and kind != "problem":
             for drug in table.drugs:
                 yield drug.system, drug.code, drug.name
                 for ingredient in drug.ingredient_concepts():

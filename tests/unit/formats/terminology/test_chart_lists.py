@@ -56,6 +56,7 @@ def test_codes_are_found_by_the_beginnings_of_words_in_the_tables_of_their_kind(
         icd="system,code,name\nicd-10,I489,Atrial fibrillation\nicd-10,T65.8,Latex poisoning",
         scans="system,code,name\nsnomed,71651007,Atrial scan",
         allergens=json.dumps(value_set),
+        drugs="system,code,name,atc\nrxnorm,197889,Lithium 300 mg,N05AN01",
     )
     problems, allergens = CodeIndex(loaded, "problem"), CodeIndex(loaded, "allergy")
     fibrillation = Coding("http://hl7.org/fhir/sid/icd-10", "I48.9", "Atrial fibrillation")
@@ -66,4 +67,7 @@ def test_codes_are_found_by_the_beginnings_of_words_in_the_tables_of_their_kind(
         == [fibrillation]
     )
     assert allergens.search("lat", 8) == [Coding("http://snomed.info/sct", "111088007", "Latex")]
+    medicines = CodeIndex(loaded, "medicine")
+    assert [coding.code for coding in medicines.search("lith 300", 8)] == ["197889"]
+    assert medicines.search("lat", 8) == []
     assert problems.search("rial", 8) == problems.search(" ", 8) == []

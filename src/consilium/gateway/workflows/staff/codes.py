@@ -1,10 +1,10 @@
-"""`POST /staff/codes/_search` suggests codes for an allergy or a problem that a clinician is entering."""
+"""`POST /staff/codes/_search` suggests codes for an allergy, a problem or a medicine that a clinician is entering."""
 
 from __future__ import annotations
 
 import asyncio
 from functools import lru_cache
-from typing import Annotated, Final
+from typing import Annotated, Final, get_args
 
 import msgspec
 from aiohttp import web
@@ -29,7 +29,7 @@ class Search(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 def routes(token_resolver: TokenResolver, tables: TableCache | None) -> list[web.RouteDef]:
     """Return the route."""
-    index_of = lru_cache(maxsize=2)(CodeIndex)
+    index_of = lru_cache(maxsize=len(get_args(Kind)))(CodeIndex)
 
     async def search(request: web.Request) -> web.Response:
         await person(request, token_resolver)
