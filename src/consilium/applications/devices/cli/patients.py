@@ -252,7 +252,8 @@ async def zone_(
     zone_label = "the institution's zone" if new_zone is None else new_zone.key
     return Answer(
         {"device": device, "zone": None if new_zone is None else new_zone.key},
-        f"{device}: times without a zone will be read in {zone_label}",
+        f"{device}: times without a zone will be read in {zone_label}. Stored readings keep their times, "
+        "so do not import an earlier file again, which would store its readings twice.",
     )
 
 

@@ -132,6 +132,18 @@ def test_a_repeated_fill_is_rejected_once_and_accepted_on_the_next_attempt() -> 
     assert there.run(app, *twenty)["given"] == "40"
 
 
+def test_a_second_fill_within_a_minute_says_how_to_undo_it() -> None:
+    arguments = ["fill", "--slip", SLIP.code, "--amount", "20", *LINDEN, "--node", "there"]
+    first, second = (
+        CliRunner().invoke(app, arguments, obj=there.find) for there in (node(issued), node(issued, filled))
+    )
+    assert (first.exit_code, second.exit_code) == (0, 0)
+    assert ["twice within a minute" in " ".join(run.stderr.split()) for run in (first, second)] == [
+        False,
+        True,
+    ]
+
+
 def test_issue_reports_a_missing_file_as_unreadable() -> None:
     refused = node().run(app, "issue", "none.json", "--doctor", "lee.wallet", status=2)
     assert refused["error"]["code"] == "cli.unreadable"

@@ -56,6 +56,10 @@ HELD_ELSEWHERE_CODES: Final = frozenset({contract.NOT_THE_HOLDER.code, contract.
 """The errors to which the holding pharmacy's name is added."""
 REPEAT_WINDOW_MS: Final = 60_000
 """The window in which a second fill may be an accidental repeat of the first."""
+SECOND_DISPENSING: Final = (
+    "This pharmacy has now dispensed from this prescription twice within a minute. If you repeated the command by "
+    "mistake, undo the second dispensing with `consilium prescription reverse`."
+)
 WHO: Final = {
     "client": "rejected by this client before anything was sent",
     "ledger": "rejected by the ledger",
@@ -186,7 +190,10 @@ class DispensingPoint:
                 )  # the user has now been warned, so a repeat is deliberate
                 require_not_withdrawn(status)
                 raise GIVEN_MEANWHILE(status_text.short_status(summary))
-            return await perform(status, outbox_store)
+            new_status = await perform(status, outbox_store)
+            if was_just_filled:
+                self.report.note(SECOND_DISPENSING)
+            return new_status
 
         return await self.act(slip_reference, perform_unless_repeat)
 

@@ -494,7 +494,9 @@ class ChangeSubmitter:
         if not change.patient:
             if self._patients.is_restricted:
                 reason = (
-                    "it does not refer to exactly one Patient by id, so the patient lists cannot be applied"
+                    "it does not refer to exactly one Patient by id, so the patient lists cannot be applied. "
+                    "A replay imports it without that check, so discard it if its patient has opted out or is "
+                    "not in the followed Group"
                 )
                 await self._skip([change], Refused("bundle.no_patient", reason))
             return self._patients.is_restricted
