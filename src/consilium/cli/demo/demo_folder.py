@@ -103,9 +103,10 @@ def remove_network(folder: Path) -> int:
     # This process starts gateways, so it must have ended before they are listed.
     if (roles_process := processes.running(folder, ROLES_PID_FILE)) is not None:
         roles_process.send(signal.SIGSTOP)
-        for process in (*roles_process.children(), roles_process):  # A new gateway has no `pid` file yet.
-            process.send(signal.SIGKILL)
-            process.wait(END_TIMEOUT_S)
+        # A new gateway has no `pid` file yet.
+        for demo_process in (*roles_process.children(), roles_process):
+            demo_process.send(signal.SIGKILL)
+            demo_process.wait(END_TIMEOUT_S)
     nodes: list[NodeFolder] = open_cluster(folder)
     node_processes = [process for node in nodes if (process := node.running()) is not None]
     gateway_processes = [
