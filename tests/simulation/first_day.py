@@ -27,6 +27,7 @@ from consilium.database.exchange import matches, registrations, schema
 from consilium.database.exchange.forms import Form
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.shared.categories.reclassifier import Reclassifier
+from consilium.gateway.workflows.referrals.refresh import ATTESTATION_RETRY_MS_MAX
 from consilium.ingest.automatic_treatments import AutomaticTreatments
 from consilium.ingest.choice_forms import ChoiceForms
 from consilium.ingest.matching.journal import IntakeJournal
@@ -598,6 +599,23 @@ async def a_referral_waits_until_its_senders_treatment_is_attested(region):
     assert await region.is_treated(ingrid, by=SOUTH, at=NORTH)
 
 
+async def an_old_referral_proceeds_minutes_after_a_failed_attestation(region):
+    maren = Patient("Maren", "Lindqvist", "19510322")
+    await region.admit(maren, North="Penicillin")
+    await refer_to_south(region, maren)
+    await region.pass_days(2)
+    with patch.object(
+        AutomaticTreatments, "attest", side_effect=Refused("rpc.unreachable", "no witness answers")
+    ):
+        await region.choose(NORTH, maren, "agreed")
+        await region.wait()
+    await region.world.network.jump(ATTESTATION_RETRY_MS_MAX / 1_000)
+    for _ in range(6):
+        await region.wait()
+    (referral,) = region.transact(NORTH, referrals.of_patient, region.account(NORTH, maren))
+    assert (referral.progress.state, referral.needs) == ("sent", ())
+
+
 async def a_family_doctors_registration_keeps_his_access_beyond_thirty_days(region):
     registered, unregistered = (
         Patient("Oriana", "Belmonte", "19520608"),
@@ -750,6 +768,7 @@ SCENARIOS = {
         an_emergency_doctor_gets_all_accounts_of_a_patient_who_was_never_asked,
         an_emergency_keeps_doubtful_matches_apart_and_obeys_her_preferences,
         a_referral_waits_until_its_senders_treatment_is_attested,
+        an_old_referral_proceeds_minutes_after_a_failed_attestation,
         a_family_doctors_registration_keeps_his_access_beyond_thirty_days,
     ),
     "opt-out": (

@@ -54,6 +54,8 @@ REFRESH_TIMEOUT_S: Final = 1_800.0
 """A look may have to open a very large chart."""
 RETRY_MS: Final = 30_000
 """The least wait before another look at a request that could not be read or attested."""
+ATTESTATION_RETRY_MS_MAX: Final = 300_000
+"""The longest wait after a failed attestation, even if the request has waited long for the patient's agreement."""
 RETRY_S_MAX: Final = 30.0
 UNANSWERED_REPEAT_MS: Final = 3_600_000
 OPEN_REPEAT_MS: Final = DAY_MS
@@ -420,7 +422,9 @@ class Refresher:
             referral = _notified(transaction, referral, look.shareable, repeat_ms, now_ms)
             # A request that could not be read or attested is tried again at growing intervals.
             retry_ms = min(max(now_ms - referral.changed_ms, RETRY_MS), repeat_ms)
-            wait_ms = repeat_ms if progress and not look.is_attestation_pending else retry_ms
+            wait_ms = repeat_ms if progress else retry_ms
+            if look.is_attestation_pending:
+                wait_ms = min(retry_ms, ATTESTATION_RETRY_MS_MAX)
             referrals.save(transaction, referral, now_ms + wait_ms)
             return set(referral.needs) - set(stored.needs)
 
