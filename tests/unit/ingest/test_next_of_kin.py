@@ -57,6 +57,12 @@ async def test_a_contact_has_its_fields_and_protected_contacts_and_organisations
     }
 
 
+async def test_a_contact_has_a_telephone_number_that_is_sent_in_parts(sources, route):
+    segment = "NK1|1|Gale^Tom|||^PRN^PH^^^617^5550101|^WPN^PH^^1^617^5550102^44~^NET^Internet^tom@example.org"
+    (contact,) = await contacts_after(sources, route, hl7("ADT^A04", 8, segment))
+    assert [phone["value"] for phone in contact["telecom"]] == ["617 5550101", "+1 617 5550102 ext. 44"]
+
+
 async def test_a_message_without_a_next_of_kin_keeps_the_contact(sources, route):
     contacts = await contacts_after(sources, route, hl7("ADT^A04", 8, HUSBAND))
     later_messages = hl7("ADT^A08", 9), hl7("ADT^A08", 10, "NK1|1"), report(11, "F", {"2823-3": 4.1})
