@@ -98,7 +98,7 @@ export default {
   "bundle.not_bundle": ["The file is JSON, but neither a FHIR Bundle nor a resource.", "Import FHIR R4: a Bundle, a resource, or NDJSON of them."],
   "bundle.not_fhir": ["The file is not in a recognised health record format.", "Import FHIR R4 as JSON, NDJSON or XML."],
   "bundle.not_json": ["The file is not JSON (RFC 8259).", "Check that the export finished, and that the file was not edited by hand since."],
-  "bundle.not_protected": ["An import is recorded, but another process has not finished protecting the earlier records that it made sensitive.", "Check the job `categories.charts` with `consilium jobs`. Without a gateway, repeat the import after five minutes."],
+  "bundle.not_protected": ["An import is recorded, but the earlier records that it made sensitive are not protected yet.", "Check the job `categories.charts` with `consilium jobs`. Without a gateway, repeat the import after five minutes."],
   "bundle.not_transaction": ["This Bundle type, such as history, does not hold a chart, or the caller required a transaction Bundle.", "Export the current chart as a transaction, searchset, document, collection or batch Bundle."],
   "bundle.not_utf8": ["The file is not encoded in UTF-8, which FHIR requires, or in UTF-16.", "Save or convert the file as UTF-8."],
   "bundle.not_xml": ["The file is not valid FHIR XML.", "Check that the export finished, and that the file was not edited by hand since."],

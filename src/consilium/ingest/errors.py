@@ -25,8 +25,7 @@ AREAS: Final = {
             "same person, the message explains how to confirm that.",
         ),
         "bundle.not_protected": CatalogueEntry(
-            "An import is recorded, but another process has not finished protecting the earlier records that it "
-            "made sensitive.",
+            "An import is recorded, but the earlier records that it made sensitive are not protected yet.",
             "Check the job `categories.charts` with `consilium jobs`. Without a gateway, repeat the import after "
             "five minutes.",
         ),

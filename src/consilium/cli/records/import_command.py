@@ -22,7 +22,8 @@ from consilium.cli.context.institutions import AgreeingParty
 from consilium.cli.context.nodes import target
 
 if TYPE_CHECKING:
-    pass
+    from rich.console import Console
+
 
 NEW_PATIENT: Final = "new"
 EXAMPLE: Final = example(
@@ -223,13 +224,18 @@ def import_(
             {**import_run.imported_file_value(file_result), "shown": file_result.patient_file}
             for file_result in import_results
         )
-        report.result_list(
-            (
-                _complete_result(result_json, assertions_by_file, review.findings.numbers)
-                for result_json in import_report.import_results(input_files, result_values)
-            ),
-            lambda console: import_run.show_imported_files(import_results, console),
+        file_results = (
+            _complete_result(result_json, assertions_by_file, review.findings.numbers)
+            for result_json in import_report.import_results(input_files, result_values)
         )
+
+        def show(console: Console) -> None:
+            import_run.show_imported_files(import_results, console)
+
+        if run.protection_error is not None:
+            report.stands({"imported": file_results}, show)
+            raise run.protection_error
+        report.result_list(file_results, show)
 
 
 def _check_patient_options(

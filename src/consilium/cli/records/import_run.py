@@ -165,6 +165,9 @@ class ImportRun:
         self._unclear_matches: list[Refused] = []
         self._patients: set[bytes] = set()
         self._is_stopped = False
+        self._imported_before: Refused | None = None
+        self.protection_error: Refused | None = None
+        """Set if the files are imported, but the earlier records that they made sensitive are not protected yet."""
 
     async def import_files(self, parts: Sequence[Part]) -> None:
         """Match all files to patients and check the quota, then import them in groups.
@@ -172,13 +175,16 @@ class ImportRun:
         A part whose patient is doubtful waits in the review queue, and the run fails after it has imported the rest.
 
         Raises:
-            Refused: With the names of the files that failed, and the number of files that were imported.
+            Refused: With the names of the files that failed, and the number of files that were imported, or
+                `records.imported_before` if all of them were already imported.
         """
         self._parts = parts
         async with self._importer.connect(self._operator_choice) as connection:
             session = connection.session
             await self._require_employer(session)
             planned_files = await self._plan(connection.intake(False))
+            if self._imported_before is not None:
+                raise await protect_dependents(self._importer, self._patients) or self._imported_before
             patients = bulk.by_patient(planned_files)
             await self._require_quota(session, patients)
             if self._review is not None:
@@ -186,11 +192,12 @@ class ImportRun:
             try:
                 with progress(self._report, "importing", "resources", _count_resources(patients)) as advance:
                     await self._import_all(connection, patients, advance)
-                await protect_dependents(self._importer, self._patients, self._report.note)
-                if self._failed:
-                    raise self._failure(len(planned_files))
-                if self._unclear_matches:
-                    raise self._held_error()
+                self.protection_error = await protect_dependents(self._importer, self._patients)
+                if self._failed or self._unclear_matches:
+                    error = self._failure(len(planned_files)) if self._failed else self._held_error()
+                    if self.protection_error is None:
+                        raise error
+                    raise Refused(error.code, f"{self.protection_error.detail} {error.detail}", error.entry)
             except BaseException:
                 if self._results:
                     result_values = map(imported_file_value, self._results)
@@ -216,11 +223,12 @@ class ImportRun:
         """Match the contents of all input files to patient accounts before importing, so that the user sees every
         unclear match together.
 
-        Parts that were already imported are skipped, so an interrupted run can simply be repeated.
+        Parts that were already imported are skipped, so an interrupted run can simply be repeated. Their charts
+        are still protected, because the earlier run may have failed to do that.
 
         Raises:
-            Refused: `records.imported_before` if all of them were already imported, or the error of an unclear match
-                if the user must correct the command, for example because it names the wrong wallet.
+            Refused: The error of an unclear match if the user must correct the command, for example because it names
+                the wrong wallet.
         """
         conflicts: list[tuple[Part, Refused]] = []
         already_imported: list[Refused] = []
@@ -236,6 +244,9 @@ class ImportRun:
                 except Refused as refusal:
                     if refusal.code not in (*PERSON_CODES, _IMPORTED_BEFORE):
                         raise _with_file_name(file, refusal) from None
+                    if refusal.code == _IMPORTED_BEFORE:
+                        earlier_imports = await asyncio.to_thread(self._importer.journal.imports, file.sha256)
+                        self._patients.update(earlier_import.patient for earlier_import in earlier_imports)
                     if self._on_skip is not None:
                         self._on_skip(file, refusal)
                     elif refusal.code == _IMPORTED_BEFORE:
@@ -248,8 +259,8 @@ class ImportRun:
         if conflicts:
             self._hold_conflicts(conflicts, has_other_parts=bool(planned_files))
         elif already_imported and not planned_files:
-            raise Refused(_IMPORTED_BEFORE, _join_details(already_imported))
-        if already_imported:
+            self._imported_before = Refused(_IMPORTED_BEFORE, _join_details(already_imported))
+        if already_imported and self._imported_before is None:
             self._report.note(f"Imported before, and skipped: {_join_details(already_imported)}")
         return planned_files
 

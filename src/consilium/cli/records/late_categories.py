@@ -7,8 +7,9 @@ gateway, so the command does the work of the job `categories.charts` for the cha
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from functools import partial
+from typing import Final
 
 from consilium.cli.records.import_workers import Importer
 from consilium.client.session import Session
@@ -16,17 +17,18 @@ from consilium.ingest.matching import dependencies
 from consilium.ingest.reclassification.with_journal import protect_queued
 from consilium.ledger.errors import Refused
 
+CHARTS_NAMED_MAX: Final = 10
 
-async def protect_dependents(
-    importer: Importer, patients: Collection[bytes], warn: Callable[[str], object]
-) -> None:
-    """Classify those of the charts again that are queued. A chart that fails stays queued."""
+
+async def protect_dependents(importer: Importer, patients: Collection[bytes]) -> Refused | None:
+    """Classify those of the charts again that are queued. If some fail, they stay queued, and the error is returned."""
     journal, database = importer.journal, importer.journal.database
     if not (queued_patients := await database.run(dependencies.queued_among, database, patients)):
-        return
+        return None
     from consilium.gateway.shared.categories.reclassifier import Reclassifier
     from consilium.gateway.shared.files.wiring import content_store
 
+    failures = []
     async with importer.node.connect() as (rpc, genesis):
         session = Session(rpc, genesis, importer.institution)
         contents = content_store(session, database, database.folder)
@@ -35,7 +37,12 @@ async def protect_dependents(
             try:
                 await protect_queued(session, journal, patient, partial(reclassifier.reclassify, patient))
             except Refused as refusal:
-                warn(
-                    f"WARNING: some earlier records of patient {patient.hex()} have become sensitive, but are not "
-                    f"protected yet ({refusal.code}). Repeat the import after five minutes, or start the gateway."
-                )
+                failures.append(f"{patient.hex()} ({refusal.code})")
+    if not failures:
+        return None
+    return Refused(
+        "bundle.not_protected",
+        f"Earlier records may have become sensitive, but are not protected yet. Charts affected: {len(failures)}, "
+        f"including {', '.join(failures[:CHARTS_NAMED_MAX])}. Start the gateway, or repeat the import without "
+        "--again after five minutes.",
+    )

@@ -52,10 +52,14 @@ def queue(transaction: DatabaseTransaction, account: bytes) -> None:
         transaction.upsert(RECLASSIFICATIONS, row | {"account": transaction.encrypt(patient_ref, account)})
 
 
-def is_queued(database: Database, account: bytes) -> bool:
-    """Return whether a chart is queued, which it remains while a process has claimed it."""
+def is_queued(database: Database, account: bytes, now_ms: int) -> bool:
+    """Return whether a chart is queued, which it remains while a process has claimed it.
+
+    A chart that only an upgrade has queued, which it does without the account, counts only while it is due.
+    """
     with database.read() as transaction:
-        return bool(list(transaction.rows_of(RECLASSIFICATIONS, account)))
+        rows = list(transaction.rows_of(RECLASSIFICATIONS, account))
+    return any(row.account is not None or row.due_ms <= now_ms for row in rows)
 
 
 def queued_among(database: Database, accounts: Collection[bytes]) -> list[bytes]:

@@ -91,7 +91,7 @@ async def protect_queued(
 async def _claim_when_free(session: Session, database: Database, patient: bytes) -> bytes | None:
     """Claim a chart and return its request, or return None as soon as the chart is not queued."""
     async for _ in CLAIM_WAIT.schedule():
-        if not await database.query(dependencies.is_queued, database, patient):
+        if not await database.query(dependencies.is_queued, database, patient, session.clock_ms):
             return None
         request = await database.run(dependencies.claim, database, patient, session.clock_ms, CLAIM_MS)
         if request is not None:

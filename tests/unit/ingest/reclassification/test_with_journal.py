@@ -8,6 +8,7 @@ import pytest
 
 from consilium.ingest.matching import dependencies
 from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.tables import RECLASSIFICATIONS
 from consilium.ingest.reclassification import with_journal
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
@@ -44,11 +45,24 @@ async def test_an_import_waits_for_the_claim_and_does_the_work_that_is_left(
         await database.run(claimed_chart.journal.queue_reclassification, PATIENT)
     await protection
     assert claimed_chart.run_pass.called != is_finished
-    assert not await database.run(dependencies.is_queued, database, PATIENT)
+    assert not await database.run(dependencies.is_queued, database, PATIENT, NOW_MS)
 
 
 async def test_an_import_says_that_the_claim_has_outlasted_its_wait(database, claimed_chart, monkeypatch):
     monkeypatch.setattr(with_journal, "CLAIM_WAIT", Retry(attempts=3))
     with pytest.raises(Refused, match=r"bundle\.not_protected"):
         await claimed_chart.protect()
-    assert await database.run(dependencies.is_queued, database, PATIENT)
+    assert await database.run(dependencies.is_queued, database, PATIENT, NOW_MS)
+
+
+async def test_an_import_does_not_wait_for_its_charts_turn_after_an_upgrade(
+    database, claimed_chart, monkeypatch
+):
+    def queue_as_an_upgrade_does():
+        with database.write() as transaction:
+            transaction.execute(RECLASSIFICATIONS.update().values(account=None, request=b""))
+
+    monkeypatch.setattr(with_journal, "CLAIM_WAIT", Retry(attempts=1))
+    await database.run(queue_as_an_upgrade_does)
+    await claimed_chart.protect()
+    assert await database.run(dependencies.queued_among, database, [PATIENT]) == [PATIENT]
