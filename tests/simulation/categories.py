@@ -7,6 +7,8 @@ import base64
 import itertools
 import json
 import sys
+from dataclasses import replace
+from functools import partial
 from unittest.mock import patch
 
 import pydicom
@@ -25,6 +27,7 @@ from consilium.contracts.kernel.classes import HIV
 from consilium.database import open_database
 from consilium.gateway.protocols.cds import feedback
 from consilium.gateway.protocols.cds.messages import Outcome
+from consilium.gateway.shared.categories.reclassifier import Reclassifier
 from consilium.ingest.matching import tables
 from consilium.ingest.review.items import READ_BEFORE_SENSITIVE
 from consilium.ingest.review.store import ReviewQueue
@@ -88,6 +91,24 @@ class Region(orders.Region):
         return await self.put(
             patient, "DiagnosticReport", status="final", code={"text": "Serology"}, result=results, **elements
         )
+
+    async def send_hl7(self, patient, sender, message_type, *segments):
+        """Send a message from one of North's systems, which `sender` names as MSH-3 and MSH-4 do."""
+        await self.world.once(inputs.register_number, "North", patient)
+        person = replace(self.world.person(patient), institution="North")
+        message = inputs.hl7_message(self.world, person, message_type, str(segments), list(segments))
+        header_fields = message.split(b"|", 4)
+        await inputs.send_message(self.north, b"|".join([*header_fields[:2], sender, header_fields[4]]))
+        await self.wait(4)
+
+    async def send_order(self, patient, numbers, test="HIV1^HIV antibody^L"):
+        await self.send_hl7(patient, b"EHR|MAIN", "ORM^O01", f"ORC|NW|{numbers}", f"OBR|1|{numbers}|{test}")
+
+    async def send_result(self, patient, numbers, value="Reactive", status="F"):
+        """Send a result whose own text is ordinary. A cancelled test has only a comment."""
+        request = f"OBR|1|{numbers}|SER^Serology^L|||{self.time()}{'|' * 15}{self.time()}|||{status}"
+        result = f"NTE|1||{value}" if status == "X" else f"OBX|1|ST|IB^Immunoblot^L||{value}||||||{status}"
+        await self.send_hl7(patient, b"LIS|LAB", "ORU^R01", f"ORC|RE|{numbers}", request, result)
 
     async def store_study(self, patient, named_patient=None, **attributes):
         await self.world.once(inputs.register_number, "North", named_patient or patient)
@@ -185,6 +206,57 @@ async def every_sequence_protects_an_orders_result_and_report(region):
         items = await region.items([region.id(patient)], "North")
         assert {item["kind"] for item in items} == {"result"}, sequence
         assert ("Reactive" in str(items), region.notices(patient)) == (True, []), sequence
+
+
+async def an_order_number_protects_a_laboratorys_result_in_either_sequence(region):
+    cases = (
+        ("P1001|", "P1001|F2002", "F"),
+        ("P1001|F2002", "|F2002", "F"),
+        ("P1001^EHR|", "P1001|F2002^LIS", "F"),
+        ("P1001^EHR|", "P1001^EHR|F2002^LIS", "F"),
+        ("P1001|", "P1001|F2002", "X"),
+    )
+    leaks = []
+    for (order_numbers, result_numbers, status), is_order_first in itertools.product(cases, (True, False)):
+        await region.send_result(patient := await region.patient(), "P1002|F2003", "Unrelated")
+        if is_order_first:
+            await region.send_order(patient, order_numbers)
+        await region.send_result(patient, result_numbers, status=status)
+        if not is_order_first:
+            await region.send_order(patient, order_numbers)
+        await region.come_to_rest()
+        readable = await region.readable(patient)
+        assert b"Unrelated" in readable
+        if b"Reactive" in readable or b"F2002" in readable:
+            leaks.append((order_numbers, result_numbers, status, is_order_first))
+    assert not leaks, leaks
+
+
+async def an_order_from_an_earlier_release_protects_its_old_and_new_results(region):
+    with patch(
+        "consilium.ingest.intake_classifier.named_classes", return_value={}
+    ):  # 0.4.0 noted no numbers.
+        await region.send_order(patient := await region.patient(), "P1001|")
+    await region.send_result(patient, "P1001|F2002")
+    assert b"Reactive" in await region.readable(patient)
+    with region.database() as database, database.write() as transaction:
+        tables._add_dependencies(None, transaction)
+    await region.restart("North")
+    await region.come_to_rest()
+    await region.send_result(patient, "P1001|F2003", "Confirmed")
+    readable = await region.readable(patient)
+    assert (b"Reactive" in readable, b"Confirmed" in readable) == (False, False)
+
+
+async def a_cancellation_does_not_reveal_the_reports_earlier_text(region):
+    patient, sender = await region.patient(), b"RIS|XRAY"
+    request = f"OBR|1|P1001|F2002|CT^CT of the chest^L|||{region.time()}{'|' * 15}"
+    impression = "OBX|1|TX|CT&IMP^CT of the chest^L||A mass in the left lung.||||||P"
+    await region.send_hl7(patient, sender, "ORU^R01", f"{request}{region.time()}||RAD|P", impression)
+    assert b"left lung" not in await region.readable(patient)
+    await region.send_hl7(patient, sender, "ORU^R01", f"{request}{region.time()}||RAD|X")
+    await region.come_to_rest()
+    assert b"left lung" not in await region.readable(patient)
 
 
 async def a_corrected_order_protects_its_result_and_the_privacy_officer_is_told(region):
@@ -460,6 +532,25 @@ async def the_import_command_protects_an_earlier_result_without_a_gateway(region
     await region.north.start_gateway()
 
 
+async def the_import_command_fails_until_an_earlier_result_is_protected(region):
+    await region.put_result(patient := await region.patient())
+    order = region.request(patient, "North", "") | {"id": patient, "code": {"text": "HIV test"}}
+    import_order = partial(
+        inputs.import_file, region.world, region.north, patient, region.bundle_with(patient, order)
+    )
+    await region.north.gateway.kill()
+    with (
+        patch.object(Reclassifier, "reclassify", side_effect=Refused("rpc.unreachable", "no answer")),
+        pytest.raises(Refused, match=r"bundle\.not_protected"),
+    ):
+        await import_order()
+    assert b"Reactive" in await region.readable(patient)
+    with pytest.raises(Refused, match=r"records\.imported_before"):
+        await import_order()
+    assert b"Reactive" not in await region.readable(patient)
+    await region.north.start_gateway()
+
+
 async def the_sdk_protects_an_earlier_result_and_study_without_a_gateway(region):
     for node in (None, region.north.config().folder):
         await region.put_result(patient := await region.patient())
@@ -541,6 +632,9 @@ async def a_colleague_reads_an_override_only_with_a_consent_for_its_source(regio
 SCENARIOS = (
     every_sequence_protects_an_orders_result_and_report,
     a_corrected_order_protects_its_result_and_the_privacy_officer_is_told,
+    an_order_number_protects_a_laboratorys_result_in_either_sequence,
+    an_order_from_an_earlier_release_protects_its_old_and_new_results,
+    a_cancellation_does_not_reveal_the_reports_earlier_text,
     a_late_order_or_visit_protects_a_studys_images,
     a_late_referral_protects_its_answer,
     a_label_reaches_a_reports_results_and_file_and_a_new_result_does_not,
@@ -551,6 +645,7 @@ SCENARIOS = (
     no_copy_of_a_moved_study_names_the_wrong_patient,
     the_gateway_notices_what_the_sdk_wrote_without_a_node,
     the_import_command_protects_an_earlier_result_without_a_gateway,
+    the_import_command_fails_until_an_earlier_result_is_protected,
     the_sdk_protects_an_earlier_result_and_study_without_a_gateway,
     hiding_a_filed_conversation_restricts_its_copy,
     a_colleague_reads_an_override_only_with_a_consent_for_its_source,

@@ -14,6 +14,7 @@ from consilium.ingest.classification.links import (
     SourcedResource,
     answered_orders,
     named_classes,
+    numbered_orders,
     plain_reference,
     sources_of,
     targets,
@@ -187,10 +188,14 @@ class ImportClassifier:
     def _linked_classes(
         self, patient: bytes, resources: list[SourcedResource], sources: set[str]
     ) -> dict[str, tuple[int, ...]]:
-        references = sources.union(*(answered_orders(resource) for _, resource in resources))
-        return self._earlier_classes.by_reference(patient, references) | self._run_classes_by_patient.get(
-            patient, {}
+        references = sources.union(
+            *(answered_orders(resource) + numbered_orders(resource) for _, resource in resources)
         )
+        run_classes = self._run_classes_by_patient.get(patient, {})
+        return run_classes | {
+            name: tuple(sorted({*classes, *run_classes.get(name, ())}))
+            for name, classes in self._earlier_classes.by_reference(patient, references).items()
+        }
 
 
 def _sourced(entries: Iterable[Entry]) -> list[SourcedResource]:

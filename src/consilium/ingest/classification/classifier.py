@@ -44,12 +44,15 @@ from consilium.ingest.classification.letters import (
     is_report_text,
 )
 from consilium.ingest.classification.links import (
+    ORDER_NUMBER,
     RECEIVED_ORDER,
     SourcedResource as SourcedResource,
     answered_orders,
     is_cancellation,
     is_document,
     link_elements,
+    names_of,
+    numbered_orders,
     plain_reference,
     sources_of,
     targets,
@@ -460,17 +463,24 @@ def _by_received_order(
     index_by_reference = targets(resources, table)
     for index, (_, resource) in enumerate(resources):
         classes = {code for name in answered_orders(resource) for code in classes_by_name.get(name, ())}
-        answer_indexes = [index] if classes else []
-        while answer_indexes:
-            answer_index = answer_indexes.pop()
-            evidence, answer = evidence_list[answer_index], resources[answer_index].resource
-            if classes <= evidence.firm and answer_index != index:
-                continue
-            evidence.add("link", classes, "the order that it answers")
-            links = (*parts(answer.get("result")), *parts(answer.get("hasMember")))
-            references = (plain_reference(str(link.get("reference"))) for link in links)
-            listed_indexes = {index_by_reference.get(reference, index) for reference in references}
-            answer_indexes += listed_indexes - {index}
+        for answer_index in _with_listed_results(index, resources, index_by_reference) if classes else ():
+            if answer_index == index or not classes <= evidence_list[answer_index].firm:
+                evidence_list[answer_index].add("link", classes, "the order that it answers")
+
+
+def _with_listed_results(
+    index: int, resources: Sequence[SourcedResource], index_by_reference: Mapping[str, int]
+) -> set[int]:
+    """Return the positions of a resource and of the results that it lists, directly or through a panel."""
+    indexes, unvisited = {index}, [index]
+    while unvisited:
+        resource = resources[unvisited.pop()].resource
+        links = (*parts(resource.get("result")), *parts(resource.get("hasMember")))
+        references = (plain_reference(str(link.get("reference"))) for link in links)
+        listed_indexes = {index_by_reference.get(reference, index) for reference in references} - indexes
+        indexes |= listed_indexes
+        unvisited += listed_indexes
+    return indexes
 
 
 def _follow_links(
@@ -479,8 +489,17 @@ def _follow_links(
     table: Table,
     classes_by_reference: Mapping[str, tuple[int, ...]],
 ) -> None:
-    """Propagate categories along links until nothing changes."""
+    """Propagate categories along links until nothing changes. A report's results share its links by order number."""
     index_by_reference = targets(resources, table)
+    order_indexes: dict[str, list[int]] = {}  # Several orders can share a number.
+    for index, sourced_resource in enumerate(resources):
+        if sourced_resource.resource.get("resourceType") == "ServiceRequest":
+            for name in names_of(sourced_resource, table):
+                if name.startswith(ORDER_NUMBER):
+                    order_indexes.setdefault(name, []).append(index)
+        if order_names := tuple(numbered_orders(sourced_resource.resource)):
+            for answer_index in _with_listed_results(index, resources, index_by_reference):
+                evidence_list[answer_index].links += order_names
     earlier_classes = {
         plain_reference(reference): classes for reference, classes in classes_by_reference.items()
     }
@@ -495,13 +514,9 @@ def _follow_links(
         has_changed = False
         for evidence in evidence_list:
             for reference in evidence.links:
-                target_index = index_by_reference.get(reference)
-                if (
-                    target_index is not None
-                    and evidence_list[target_index].classes
-                    and _inherit(evidence, evidence_list[target_index], reference)
-                ):
-                    has_changed = True
+                for target_index in order_indexes.get(reference, (index_by_reference.get(reference),)):
+                    if target_index is not None and evidence_list[target_index].classes:
+                        has_changed |= _inherit(evidence, evidence_list[target_index], reference)
 
 
 def _inherit(evidence: _Evidence, linked_evidence: _Evidence, reference: str) -> bool:

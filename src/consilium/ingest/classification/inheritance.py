@@ -17,9 +17,11 @@ from consilium.formats.fhir.values import parts, text
 from consilium.ingest.classification.classifier import label_classes
 from consilium.ingest.classification.letters import is_narrative
 from consilium.ingest.classification.links import (
+    ORDER_NUMBER,
     SourcedResource,
     answered_orders,
     names_of,
+    numbered_orders,
     plain_reference,
     sources_of,
 )
@@ -36,7 +38,8 @@ class StoredRecord:
         names: The names by which other records refer to it.
         sources: The names from which it inherits.
         orders: The names of other members' orders that it may answer.
-        members: The results that it lists, which inherit only from those orders.
+        own_orders: The names of the institution's orders whose numbers it states.
+        members: The results that it lists, which inherit only from those two kinds of order.
         labelled: The categories that its own security labels give it.
         is_narrative: Whether it is a letter, which also inherits from the visit in its HL7 v2 message.
         gained: The categories that it lacks, and must get.
@@ -47,6 +50,7 @@ class StoredRecord:
     names: list[str]
     sources: list[str] = field(default_factory=list)
     orders: Sequence[str] = ()
+    own_orders: Sequence[str] = ()
     members: Sequence[str] = ()
     labelled: frozenset[int] = frozenset()
     is_narrative: bool = False
@@ -62,6 +66,7 @@ class StoredRecord:
             self.sources += _references(resource, "derivedFrom")
             return
         self.sources += sources_of(resource, table)
+        self.own_orders = numbered_orders(resource)
         self.orders, self.members = answered_orders(resource), _references(resource, "result", "hasMember")
 
     def gain(self, categories: Collection[int]) -> bool:
@@ -80,12 +85,27 @@ def inherit(records: Sequence[StoredRecord], noted_categories: Mapping[str, Coll
 
     def targets(record: StoredRecord, name: str) -> set[StoredRecord]:
         named_records = records_by_name.get(name, set())
+        if name.startswith(ORDER_NUMBER):  # Several orders can share a number.
+            return named_records
         # Different files can use one name for different records.
         return {other for other in named_records if _shared_bundles(record, other)} or named_records
 
+    def with_listed_results(record: StoredRecord) -> set[StoredRecord]:
+        answers, unvisited = {record}, [record]
+        while unvisited:
+            answer = unvisited.pop()
+            members = {member for name in answer.members for member in targets(answer, name)} - answers
+            answers |= members
+            unvisited += members
+        return answers
+
+    own_orders: defaultdict[StoredRecord, list[str]] = defaultdict(list)
+    for record in records:
+        for answer in with_listed_results(record) if record.own_orders else ():
+            own_orders[answer] += record.own_orders
     dependents: defaultdict[StoredRecord, list[StoredRecord]] = defaultdict(list)
     for record in records:
-        for name in record.sources:
+        for name in (*record.sources, *own_orders.get(record, ())):
             if not (sources := targets(record, name)):
                 record.gain(noted_categories.get(name, ()))
             for source in sources:
@@ -94,16 +114,23 @@ def inherit(records: Sequence[StoredRecord], noted_categories: Mapping[str, Coll
                 is_settled = any(map(source.is_sensitive_by_bundle.get, _shared_bundles(record, source)))
                 record.gain(source.categories - {RESTRICTED} if is_settled else source.categories)
         if order_categories := {code for name in record.orders for code in noted_categories.get(name, ())}:
-            answers, unvisited = {record}, [record]
-            while unvisited:
-                (answer := unvisited.pop()).gain(order_categories)
-                members = {member for name in answer.members for member in targets(answer, name)} - answers
-                answers |= members
-                unvisited += members
+            for answer in with_listed_results(record):
+                answer.gain(order_categories)
     changed_records = [record for record in records if record.gained]
     while changed_records:
         source = changed_records.pop()
         changed_records += [record for record in dependents[source] if record.gain(source.gained)]
+
+
+def names_to_note(records: Sequence[StoredRecord]) -> dict[str, list[int]]:
+    """Return the categories that names have gained, and all those of order numbers, which 0.4.0 did not note."""
+    categories_by_name: defaultdict[str, set[int]] = defaultdict(set)
+    for record in records:
+        for name in record.names:
+            categories_by_name[name] |= record.gained
+            if name.startswith(ORDER_NUMBER):
+                categories_by_name[name] |= record.categories
+    return {name: sorted(categories) for name, categories in categories_by_name.items() if categories}
 
 
 def _shared_bundles(record: StoredRecord, other: StoredRecord) -> set[bytes]:

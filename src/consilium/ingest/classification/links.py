@@ -15,7 +15,7 @@ from consilium.contracts.kernel.classes import GENERAL
 from consilium.formats.dicom.layout import batches_of, uid_of
 from consilium.formats.fhir import orders
 from consilium.formats.fhir.referrals import DOCUMENT_TYPES, RESULT_TYPES, with_focus
-from consilium.formats.fhir.values import parts, text
+from consilium.formats.fhir.values import code, parts, text
 from consilium.ingest.classification.file_text import is_plain
 from consilium.ingest.classification.table import Table
 
@@ -25,7 +25,10 @@ _ANSWER_TYPES: Final = ("Appointment", "ServiceRequest", "Task", *DOCUMENT_TYPES
 VISIT_NUMBER: Final = "visit-number"
 """The prefix of the name by which an image, or a screened letter from HL7 v2, refers to an earlier visit."""
 ORDER_NUMBER: Final = "order-number"
-"""The prefix of the name by which an image refers to its order. DICOM rarely says who has issued a number."""
+"""The prefix of the name by which an image or a result refers to its order. It omits the number's issuer, which
+DICOM and HL7 v2 rarely state, and which two systems may spell differently.
+"""
+_ORDER_NUMBER_TYPES: Final = frozenset({"PLAC", "FILL", "ACSN"})
 RECEIVED_ORDER: Final = "received-order"
 """The prefix of the names under which the categories of another member's referral or order are remembered."""
 
@@ -144,13 +147,11 @@ def named_classes(
     resources: Sequence[SourcedResource], classes: Sequence[tuple[int, ...]], table: Table
 ) -> dict[str, tuple[int, ...]]:
     """Map each reference name of the sensitive resources to their categories, for classifying later records."""
-    classified_resources = zip(resources, classes, strict=True)
-    return {
-        name: resource_classes
-        for sourced_resource, resource_classes in classified_resources
-        if resource_classes != (GENERAL,)
-        for name in names_of(sourced_resource, table)
-    }
+    classes_by_name: dict[str, tuple[int, ...]] = {}
+    for sourced_resource, resource_classes in zip(resources, classes, strict=True):
+        for name in names_of(sourced_resource, table) if resource_classes != (GENERAL,) else ():
+            classes_by_name[name] = tuple(sorted({*classes_by_name.get(name, ()), *resource_classes}))
+    return classes_by_name
 
 
 def order_names(references: Iterable[str], order_numbers: Iterable[tuple[str, str]]) -> list[str]:
@@ -166,6 +167,26 @@ def answered_orders(resource: Mapping[str, Any]) -> list[str]:
     links = orders.order_links(with_focus(resource))
     order_numbers = (pair for element in (resource, *links) for pair in orders.identifier_pairs(element))
     return order_names((text(link.get("reference")) for link in links), order_numbers)
+
+
+def numbered_orders(resource: Mapping[str, Any]) -> list[str]:
+    """Return the names of the institution's own orders whose placer, filler or accession number a resource states.
+
+    Only a report has its order's numbers as its own identifiers. Other resources state them in their links.
+    """
+    resource_type = resource.get("resourceType")
+    if resource_type not in _ANSWER_TYPES:
+        return []
+    elements: list[Mapping[str, Any]] = [*orders.order_links(resource)]
+    if resource_type == "DiagnosticReport":
+        elements += [resource, *parts(resource.get("imagingStudy"))]
+    return [
+        f"{ORDER_NUMBER}|{number['value']}"
+        for element in elements
+        for number in parts(element.get("identifier"))
+        if number.get("value")
+        and (not number.get("system") or code(number.get("type")) & _ORDER_NUMBER_TYPES)
+    ]
 
 
 def _add_references(

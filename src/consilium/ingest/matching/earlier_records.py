@@ -12,7 +12,7 @@ from typing import Final
 
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import GENERAL, SENSITIVE
-from consilium.ingest.classification.links import RECEIVED_ORDER
+from consilium.ingest.classification.links import ORDER_NUMBER, RECEIVED_ORDER
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ledger.crypto import Tag
 
@@ -64,8 +64,12 @@ class EarlierClasses:
                 if code in SENSITIVE
             ],
             names,
-            # Nearly every result could answer a received order, so the journal does not list those that might.
-            has_dependents=any(name.startswith(RECEIVED_ORDER) for name in names),
+            # Nearly every result states an order's number, so the journal does not list those that do.
+            has_dependents=any(name.startswith(RECEIVED_ORDER) for name in names)
+            or (
+                any(name.startswith(ORDER_NUMBER) for name in names)
+                and self._journal.has_fingerprints(patient)
+            ),
         )
 
     def _secret(self, patient: bytes) -> bytes:

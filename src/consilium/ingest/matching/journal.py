@@ -329,6 +329,12 @@ class IntakeJournal:
 
     # --- records ------------------------------------------------------------------------------------------------------
 
+    def has_fingerprints(self, identity: bytes) -> bool:
+        """Return whether the journal has any record of an account, apart from those of an import in progress."""
+        parameters = {"of": self.database.patient_ref(identity)}
+        with self.database.read() as transaction:
+            return transaction.execute(_FINISHED_FINGERPRINTS.limit(1), parameters).first() is not None
+
     def has_marks(self, identity: bytes) -> bool:
         """Return whether `mark` has stored any hash for an account."""
         with self.database.read() as transaction:

@@ -189,9 +189,13 @@ class StoredChart:
             if stored.is_narrative:
                 stored.sources += self._visits_by_letter.get(plain_reference(record.version.reference), ())
             if record.version.record in moved_ids:  # A person has chosen its categories.
-                stored.sources, stored.orders = [], ()
+                stored.sources, stored.orders, stored.own_orders = [], (), ()
         stored_records = [record.stored for record in self.records.values()]
-        names = {name for stored in stored_records for name in (*stored.sources, *stored.orders)}
+        names = {
+            name
+            for stored in stored_records
+            for name in (*stored.sources, *stored.orders, *stored.own_orders)
+        }
         restricted = {
             restriction_name(record.lines[-1].record): record.stored for record in self.records.values()
         }

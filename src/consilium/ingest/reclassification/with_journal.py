@@ -10,6 +10,7 @@ from consilium.client.events import wait_until_visible
 from consilium.client.session import Session
 from consilium.client.wallet.classes import ClassMap
 from consilium.database import Database
+from consilium.ingest.classification.inheritance import names_to_note
 from consilium.ingest.classification.table import Table
 from consilium.ingest.intake import Intake
 from consilium.ingest.matching import dependencies
@@ -58,10 +59,9 @@ async def reclassify(
         partial(report_unprotected, database, patient),
     )
     await writer.write_versions(chart, chart.exposed_records())
-    gained_by_name = {
-        name: sorted(stored.gained) for stored in stored_records if stored.gained for name in stored.names
-    }
-    await database.run(partial(earlier_classes.note, is_propagated=True), patient, gained_by_name)
+    await database.run(
+        partial(earlier_classes.note, is_propagated=True), patient, names_to_note(stored_records)
+    )
     await writer.close_old_content(chart)
     await report_readers(session, database, chart)
     return chart, writer

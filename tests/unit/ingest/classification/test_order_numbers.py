@@ -1,0 +1,87 @@
+"""A report and its results inherit the categories of the institution's orders whose numbers the report states."""
+
+import pytest
+
+from consilium.contracts.kernel.classes import GENERAL, HIV
+from consilium.ingest.classification.classifier import classify
+from consilium.ingest.classification.inheritance import StoredRecord, inherit
+from consilium.ingest.classification.links import SourcedResource, named_classes
+from consilium.ingest.classification.table import network_table
+
+BARE_NUMBER = {"value": "P1"}
+PLACER_NUMBER = {"type": {"coding": [{"code": "PLAC"}]}, "system": "urn:laboratory", "value": "P1"}
+
+
+def order(test_name):
+    return {"resourceType": "ServiceRequest", "identifier": [BARE_NUMBER], "code": {"text": test_name}}
+
+
+def report_with_results(number):
+    return [
+        {
+            "resourceType": "DiagnosticReport",
+            "identifier": [number],
+            "result": [{"reference": "Observation/panel"}],
+        },
+        {"resourceType": "Observation", "id": "panel", "hasMember": [{"reference": "Observation/member"}]},
+        {"resourceType": "Observation", "id": "member"},
+    ]
+
+
+def sourced(resources):
+    return [SourcedResource(None, resource) for resource in resources]
+
+
+def classes_of(resources, **options):
+    return [classification.classes for classification in classify(sourced(resources), **options)]
+
+
+def in_one_file(orders, answers):
+    return classes_of([*answers, *orders])[: len(answers)]
+
+
+def after_the_orders(orders, answers):
+    noted_classes = named_classes(sourced(orders), classes_of(orders), network_table())
+    return classes_of(answers, classes_by_reference=noted_classes)
+
+
+def before_the_orders(orders, answers):
+    records = []
+    for resource, classes in zip([*answers, *orders], classes_of(answers) + classes_of(orders), strict=True):
+        records.append(StoredRecord(frozenset(classes) - {GENERAL}, {}, []))
+        records[-1].describe(SourcedResource(None, resource), network_table())
+    inherit(records, {})
+    return [tuple(sorted(record.gained)) or (GENERAL,) for record in records[: len(answers)]]
+
+
+pytestmark = pytest.mark.parametrize("arrive", [in_one_file, after_the_orders, before_the_orders])
+
+
+@pytest.mark.parametrize(
+    ("number", "category"),
+    [
+        (BARE_NUMBER, HIV),
+        (PLACER_NUMBER, HIV),
+        ({"value": "P2"}, GENERAL),
+        ({"system": "urn:reports", "value": "P1"}, GENERAL),
+    ],
+    ids=["bare", "placer", "another number", "no order number"],
+)
+def test_only_an_equal_order_number_protects_a_report_and_its_results(arrive, number, category):
+    assert arrive([order("HIV antibody")], report_with_results(number)) == [(category,)] * 3
+
+
+def test_a_result_inherits_from_every_order_with_its_number(arrive):
+    orders = [order("Electrolytes"), order("HIV antibody"), order("Syphilis antibody")]
+    categories = tuple(sorted({code for classes in classes_of(orders[1:]) for code in classes}))
+    assert len(categories) > 1
+    assert arrive(orders, report_with_results(BARE_NUMBER)) == [categories] * 3
+
+
+def test_other_resources_state_an_order_number_only_in_a_link(arrive):
+    answers = [
+        {"resourceType": "Observation", "basedOn": [{"identifier": BARE_NUMBER}]},
+        {"resourceType": "Observation", "identifier": [BARE_NUMBER]},
+        {"resourceType": "Appointment", "identifier": [PLACER_NUMBER]},
+    ]
+    assert arrive([order("HIV antibody")], answers) == [(HIV,), (GENERAL,), (GENERAL,)]
