@@ -65,11 +65,9 @@ class Region(orders.Region):
         return reply.json["id"]
 
     async def put_order(self, patient, name="HIV test", **elements):
-        await self.put(
-            patient,
-            "ServiceRequest",
-            **self.request(patient, "North", "") | {"code": {"text": name}} | elements,
-        )
+        order = self.request(patient, "North", "") | {"code": {"text": name}}
+        del order["identifier"]  # An order with a number queues its chart even if no record refers to it.
+        await self.put(patient, "ServiceRequest", **order | elements)
 
     async def put_result(self, patient, value="Reactive", name="", **elements):
         elements = {
