@@ -609,6 +609,9 @@ async def an_old_referral_proceeds_minutes_after_a_failed_attestation(region):
     ):
         await region.choose(NORTH, maren, "agreed")
         await region.wait()
+    with region.database(NORTH) as database, database.read() as transaction:
+        (row,) = transaction.rows_of(referrals.REFERRALS, region.account(NORTH, maren))
+    assert row.due_ms <= region.member(NORTH).session.clock_ms + ATTESTATION_RETRY_MS_MAX
     await region.world.network.jump(ATTESTATION_RETRY_MS_MAX / 1_000)
     for _ in range(6):
         await region.wait()
