@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import Annotated, Any, Final
 
 import typer
 
@@ -20,10 +20,6 @@ from consilium.appkit.cli.signing import anybody
 from consilium.cli.context.custodians import custodian_targets
 from consilium.cli.context.institutions import AgreeingParty
 from consilium.cli.context.nodes import target
-
-if TYPE_CHECKING:
-    from rich.console import Console
-
 
 NEW_PATIENT: Final = "new"
 EXAMPLE: Final = example(
@@ -228,14 +224,7 @@ def import_(
             _complete_result(result_json, assertions_by_file, review.findings.numbers)
             for result_json in import_report.import_results(input_files, result_values)
         )
-
-        def show(console: Console) -> None:
-            import_run.show_imported_files(import_results, console)
-
-        if run.protection_error is not None:
-            report.stands({"imported": file_results}, show)
-            raise run.protection_error
-        report.result_list(file_results, show)
+        run.report_results(file_results)
 
 
 def _check_patient_options(

@@ -166,8 +166,7 @@ class ImportRun:
         self._patients: set[bytes] = set()
         self._is_stopped = False
         self._imported_before: Refused | None = None
-        self.protection_error: Refused | None = None
-        """Set if the files are imported, but the earlier records that they made sensitive are not protected yet."""
+        self._protection_error: Refused | None = None
 
     async def import_files(self, parts: Sequence[Part]) -> None:
         """Match all files to patients and check the quota, then import them in groups.
@@ -192,12 +191,12 @@ class ImportRun:
             try:
                 with progress(self._report, "importing", "resources", _count_resources(patients)) as advance:
                     await self._import_all(connection, patients, advance)
-                self.protection_error = await protect_dependents(self._importer, self._patients)
+                self._protection_error = await protect_dependents(self._importer, self._patients)
                 if self._failed or self._unclear_matches:
                     error = self._failure(len(planned_files)) if self._failed else self._held_error()
-                    if self.protection_error is None:
+                    if self._protection_error is None:
                         raise error
-                    raise Refused(error.code, f"{self.protection_error.detail} {error.detail}", error.entry)
+                    raise Refused(error.code, f"{self._protection_error.detail} {error.detail}", error.entry)
             except BaseException:
                 if self._results:
                     result_values = map(imported_file_value, self._results)
@@ -205,6 +204,18 @@ class ImportRun:
                         {"imported": result_values}, partial(show_imported_files, self._results)
                     )
                 raise
+
+    def report_results(self, file_results: Iterator[dict[str, Any]]) -> None:
+        """Print the run's results, which `file_results` has as JSON.
+
+        Raises:
+            Refused: `bundle.not_protected` if earlier records that the files made sensitive are not protected yet.
+        """
+        show = partial(show_imported_files, self._results)
+        if self._protection_error is not None:
+            self._report.stands({"imported": file_results}, show)
+            raise self._protection_error
+        self._report.result_list(file_results, show)
 
     async def _require_employer(self, session: Session) -> None:
         """Check that the recording practitioner, if there is one, works for the node's institution."""
