@@ -728,6 +728,68 @@ async def merged_accounts_join_an_earlier_link_until_the_merge_is_undone(region)
     assert "wrong-link" in [item["kind"] for item in items if item["patient"]["id"] == account]
 
 
+async def undoing_a_merge_keeps_the_first_link_working(region):
+    edda, stranger = Patient("Edda", "Marchetti", "19610215"), Patient("Edda", "Brandvold", "19610215", "")
+    await region.admit(stranger, North="Penicillin")
+    await region.admit(edda, North="Latex", South="Aspirin")
+    number = await region.merge(NORTH, edda, stranger)
+    assert await region.allergies(NORTH, edda) == ["Aspirin", "Latex", "Penicillin"]
+    await region.member(NORTH).command("merges", "undo", str(number), "--reason", "They differ")
+    await region.wait(15)
+    for hospital in (NORTH, SOUTH):
+        assert await region.allergies(hospital, edda) == ["Aspirin", "Latex"]
+    assert await region.allergies(NORTH, stranger) == ["Penicillin"]
+    assert not await region.is_treated(stranger, by=SOUTH, at=NORTH)
+
+
+async def a_merge_tells_a_blocked_hospital_nothing_new(region):
+    hana, duplicate = Patient("Hana", "Vesterlund", "19650411"), Patient("Hana", "Okafor", "19650411", "")
+    await region.admit(duplicate, North="Penicillin")
+    await region.admit(hana, North="", South="Aspirin")
+    north_id = region.member(NORTH).session.identity
+    await sdk.consent.grant(
+        region.own_session(SOUTH, hana), north_id, ["TREAT"], not_after_ms=sdk.consent.FOREVER, effect="deny"
+    )
+    hana.family = "Newname"
+    await region.send(SOUTH, hana, "A08")
+    await region.wait()
+    await region.merge(NORTH, hana, duplicate)
+    (match,) = region.transact(NORTH, matches.of_account, region.account(NORTH, duplicate))
+    assert "vesterlund" in repr(match).lower()
+    assert "newname" not in repr(match).lower()
+    assert await region.allergies(NORTH, hana) == ["Penicillin"]
+
+
+async def a_refusal_that_only_one_merged_account_has_copied_stops_the_link(region):
+    ines, duplicate = Patient("Ines", "Calloway", "19590623"), Patient("Ines", "Thorsby", "19590623", "")
+    await region.admit(duplicate, North="Penicillin")
+    await region.admit(ines, North="", South="")
+    await region.send(EAST, ines, extra=["PD1||||||||||||Y"])
+    await region.wait()
+    await region.choose(EAST, ines, "refused")
+    await region.merge(NORTH, ines, duplicate)
+    assert await region.allergies(SOUTH, ines) == []
+    assert region.transact(SOUTH, matches.of_other, region.account(NORTH, duplicate)) == []
+    await region.choose(EAST, ines, "agreed")
+    await region.wait(15)
+    assert await region.allergies(SOUTH, ines) == ["Penicillin"]
+
+
+async def a_merge_does_not_overrule_a_reviewer_of_another_merged_account(region):
+    jola, stranger = Patient("Jola", "Reinholt", "19540830"), Patient("Jola", "Quist", "19540830", "")
+    duplicate = Patient("Jola", "Abernathy", "19540830", "")
+    await region.admit(stranger, North="Penicillin")
+    await region.admit(duplicate, South="")
+    await region.admit(jola, North="", South="")
+    accounts = region.account(SOUTH, duplicate), region.account(NORTH, stranger)
+    (link,) = region.transact(SOUTH, matches.of_account, region.account(SOUTH, jola))
+    rejected = matches.Match(*accounts, link.member, "rejected", 0, link.demographics, link.own_demographics)
+    region.transact(SOUTH, matches.save, rejected)
+    await region.merge(SOUTH, jola, duplicate)
+    await region.merge(NORTH, jola, stranger)
+    assert await region.allergies(SOUTH, jola) == []
+
+
 async def merged_accounts_at_both_hospitals_form_one_chart(region):
     dora, duplicate = Patient("Dora", "Winterhalter", "19570322"), Patient("Dora", "Ekdahl", "19570322", "")
     await region.admit(duplicate, North="Penicillin")
@@ -793,6 +855,10 @@ SCENARIOS = {
         a_link_to_a_confidential_provider_is_not_among_her_general_records,
         merged_accounts_are_all_found_by_a_later_search,
         merged_accounts_join_an_earlier_link_until_the_merge_is_undone,
+        undoing_a_merge_keeps_the_first_link_working,
+        a_merge_tells_a_blocked_hospital_nothing_new,
+        a_refusal_that_only_one_merged_account_has_copied_stops_the_link,
+        a_merge_does_not_overrule_a_reviewer_of_another_merged_account,
         merged_accounts_at_both_hospitals_form_one_chart,
         merged_accounts_wait_for_a_reviewer_if_they_differ_or_the_reader_is_confidential,
         a_treatment_is_renewed_during_a_stay_and_ends_after_it,

@@ -63,7 +63,8 @@ class Searcher:
         """Offer a link to an account that the asker has merged with a linked one, or else ask for a review.
 
         The asker already knows of this patient. If her care here is confidential, a reviewer must still agree, because
-        a wrong merge would reveal that care to a stranger.
+        a wrong merge would reveal that care to a stranger. The answer has only the details that the first link has
+        disclosed, because she may have blocked the asker since.
         """
         transaction = self.transaction
         links = [
@@ -79,10 +80,19 @@ class Searcher:
         query = replace(query, is_private=query.is_private or link.is_private)
         person = people.person_in(transaction, patient.account, self.state)
         match = self._match_for(query, patient, matches.find(transaction, patient.account, query.account))
-        if match.state == "rejected" or self._would_reach_representative(query, person):
+        is_rejected = any(
+            stored.state == "rejected" and stored.account in person.merged
+            for stored in matches.of_other(transaction, query.account)
+        )
+        if is_rejected or self._would_reach_representative(query, person):
             return NO_MATCH
-        if _is_settled(match) or not (self._is_hidden(person) or self._needs_review(query, match)):
-            return self._offer(match)
+        is_doubtful = (
+            self._is_hidden(person)
+            or discovery.is_vetoed(patient.demographics, query.demographics)
+            or self._needs_review(query, match)
+        )
+        if _is_settled(match) or not is_doubtful:
+            return replace(self._offer(match), demographics=link.own_demographics)
         matches.save(transaction, replace(match, state="doubtful"))
         return Answer("doubtful")
 

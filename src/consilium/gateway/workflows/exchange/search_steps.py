@@ -88,6 +88,8 @@ async def search(turn: Turn, standing: Standing) -> bool:
             member
             for member in waiting_members
             if not permissions.denies(state, accounts, member, turn.now_ms)
+            # An announced refusal may fit only the details of the account that is already linked.
+            and (member not in merged_links or permissions.is_sharing(state, accounts))
             and not (
                 (is_private or member in private_members)
                 and permissions.is_represented(state, accounts, turn.now_ms)

@@ -21,6 +21,7 @@ from consilium.client.rpc.patient_requests import NOTIFY, Accepted
 from consilium.contracts.kernel.compartments import is_general
 from consilium.contracts.records.records import RECORDS
 from consilium.database import DatabaseTransaction, following, inbox, people
+from consilium.database.exchange import matches, work
 from consilium.database.exchange.registrations import Ending
 from consilium.formats import dates
 from consilium.formats.clinical.decisions import decision_of
@@ -63,8 +64,7 @@ async def _finish(turn: Turn, ending: Ending, journal: IntakeJournal) -> None:
         and await turn.session.state(RECORDS, half.record) is not None
     ):
         await record(turn, half.end, END_NOTE)
-        await treatment_steps.end_between(turn, account, ending.member)
-        await treatment_steps.end_between(turn, other, turn.session.identity)
+        await _end_treatments(turn, other, ending.member)
         await _tell_readers(turn, ending, link)
         if ending.is_wrong:
             await _return_decisions(turn, ending, link, journal)
@@ -77,6 +77,31 @@ async def _finish(turn: Turn, ending: Ending, journal: IntakeJournal) -> None:
                 *remaining,
             ),
         )
+    )
+
+
+async def _end_treatments(turn: Turn, other: bytes, member: bytes) -> None:
+    """End the treatments of an ended link, except those on an account that another link still reaches.
+
+    Such a link remains when staff undo a merge. Its account needs a turn, because the care may have been a stranger's.
+    """
+    if not await turn.read(_is_linked_to, turn.account, member):
+        await treatment_steps.end_between(turn, turn.account, member)
+    remaining_accounts = [
+        match.account
+        for match in await turn.read(matches.of_other, other)
+        if match.state == "linked" and match.merged_with != turn.account
+    ]
+    if not remaining_accounts:
+        await treatment_steps.end_between(turn, other, turn.session.identity)
+    for account in remaining_accounts:
+        await turn.write(work.request, account)
+
+
+def _is_linked_to(transaction: DatabaseTransaction, account: bytes, member: bytes) -> bool:
+    return any(
+        (match.state, match.member) == ("linked", member)
+        for match in matches.of_account(transaction, account)
     )
 
 
@@ -108,7 +133,7 @@ async def _tell_readers(turn: Turn, ending: Ending, link: Link) -> None:
         await turn.write(
             _add_items, turn.account, name, ending, parts, _readers_of(reads, own_id), turn.now_ms
         )
-    else:
+    elif not await turn.read(_is_linked_to, turn.account, ending.member):
         await turn.write(treatment_steps.warn_followers, turn)
     if ending.is_wrong:
         finding = _finding(turn, name, ending, reads)
