@@ -66,10 +66,7 @@ OWN_WALKERS = {
         "formats/clinical/records.py",
         "gateway/protocols/connector/versions.py",
     ),
-    "Consent intake has not been converted yet.": (
-        "gateway/protocols/consent/drafts.py",
-        "ingest/consent/actors.py",
-    ),
+    "Consent intake has not been converted yet.": ("gateway/protocols/consent/drafts.py",),
 }
 
 

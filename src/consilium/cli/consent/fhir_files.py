@@ -34,10 +34,11 @@ from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.kernel.settings import DEFAULTS, SETTINGS
 from consilium.formats import strict
+from consilium.formats.fhir.values import references
 from consilium.gateway.protocols.consent.description import sentences
 from consilium.gateway.protocols.consent.fhir_export import write_consent
 from consilium.gateway.protocols.consent.intake import CONSENT_BYTES_MAX, original_payload
-from consilium.ingest.consent.actors import identities_in, reference_of_identity, references_in
+from consilium.ingest.consent.actors import identities_in, reference_of_identity
 from consilium.ingest.consent.fhir_import import DEFAULT_PURPOSES, Draft, Known, read_consent
 from consilium.ingest.consent.normalisation import consent_from_json
 from consilium.ledger import codec
@@ -156,7 +157,7 @@ async def import_(
     if draft.performer != session.identity:
         raise Refused("consent.not_the_patient", f"the Consent was signed by {draft.performer.hex()}")
     description = sentences(
-        draft, class_map, {reference_tag(reference): reference for reference in references_in(resource)}
+        draft, class_map, {reference_tag(reference): reference for reference in references(resource)}
     )
     notes += draft.notes
     json_output: dict[str, Any] = {"patient": patient_id.hex(), "says": description, "notes": notes}

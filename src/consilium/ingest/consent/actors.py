@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 
 from consilium.client.session import Session
 from consilium.contracts.people import identity
 from consilium.contracts.people.teams import TEAMS
+from consilium.formats.fhir.values import references
 
 KINDS: Final[Mapping[str, str]] = {
     identity.INSTITUTION: "Organization",
@@ -23,18 +24,6 @@ TEAM: Final = "CareTeam"
 _LEDGER_REFERENCE: Final = re.compile(f"(?:{'|'.join((*KINDS.values(), TEAM))})/([0-9a-fA-F]{{32}})")
 
 
-def references_in(value: Any) -> Iterator[str]:
-    """Yield all literal references in a resource."""
-    if isinstance(value, dict):
-        reference = value.get("reference")
-        if isinstance(reference, str):
-            yield reference
-        value = list(value.values())
-    if isinstance(value, list):
-        for child in value:
-            yield from references_in(child)
-
-
 def identity_in(reference: str) -> bytes | None:
     """Return the identity or team id in a reference, or None."""
     match = _LEDGER_REFERENCE.fullmatch(reference)
@@ -43,7 +32,7 @@ def identity_in(reference: str) -> bytes | None:
 
 def identities_in(resource: Mapping[str, Any]) -> dict[str, bytes]:
     """Map each reference in a resource that contains a ledger id to that id."""
-    ids_by_reference = {reference: identity_in(reference) for reference in references_in(resource)}
+    ids_by_reference = {reference: identity_in(reference) for reference in references(resource)}
     return {
         reference: ledger_id for reference, ledger_id in ids_by_reference.items() if ledger_id is not None
     }

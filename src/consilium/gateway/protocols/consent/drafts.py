@@ -24,12 +24,13 @@ from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.people.teams import TEAMS
 from consilium.database import Database
 from consilium.formats import strict
+from consilium.formats.fhir.values import references
 from consilium.gateway.protocols.consent.description import sentences
 from consilium.gateway.protocols.consent.intake import CONSENT_BYTES_MAX
 from consilium.gateway.protocols.consent.schema import LIFETIME_MS, PROPOSALS, SCHEMA, save_proposal
 from consilium.gateway.shared.state import rows
 from consilium.ingest import denials
-from consilium.ingest.consent.actors import identities_in, references_in
+from consilium.ingest.consent.actors import identities_in
 from consilium.ingest.consent.choices import review_reason
 from consilium.ingest.consent.fhir_import import DEFAULT_PURPOSES, Known, placeholder_class_map, read_consent
 from consilium.ingest.consent.normalisation import consent_from_json
@@ -244,8 +245,7 @@ async def _validate(session: Session, resource: dict[str, Any]) -> tuple[bytes, 
     for party in dict.fromkeys((patient, draft.performer, *actors)):
         if await session.state(IDENTITIES, party) is None and await session.state(TEAMS, party) is None:
             raise Refused("identity.unknown", party.hex())
-    references = {
-        reference_tag(resource_reference): resource_reference
-        for resource_reference in references_in(resource)
+    references_by_tag = {
+        reference_tag(resource_reference): resource_reference for resource_reference in references(resource)
     }
-    return patient, (*sentences(draft, class_map, references), *draft.notes)
+    return patient, (*sentences(draft, class_map, references_by_tag), *draft.notes)
