@@ -33,7 +33,9 @@ async def test_connecting_to_a_node_of_another_network_is_refused() -> None:
 
 SUPPORTING_MODULES = (
     *(
+        "access_results",
         "conditional_consents",
+        "decryption",
         "erasure_plan",
         "family",
         "moved_images",
@@ -43,7 +45,7 @@ SUPPORTING_MODULES = (
         "withholding_conditions",
     ),
 )
-"""Programs reach these only through `consent`, `erasure`, `parts` and `withholding`."""
+"""Programs reach these only through `access`, `consent`, `erasure`, `parts` and `withholding`."""
 
 
 def test_every_operations_module_is_a_documented_sdk_subject() -> None:
