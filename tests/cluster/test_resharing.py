@@ -41,9 +41,7 @@ async def lose_disk(cluster: LocalCluster, index: int) -> None:
     await cluster.restart(index)
 
 
-async def release_without_a_node(
-    cluster: LocalCluster, index: int, asked: sdk.access.DecidedRequest
-) -> Released:
+async def release_without_a_node(cluster: LocalCluster, index: int, asked: sdk.access.Asked) -> Released:
     """Release from a stopped node's stores, as a custodian that reads the ledger through receipts."""
     data, wallet = cluster.nodes[index].path / "data", cluster.institution(index)
     chain_id = cluster.genesis.chain_id

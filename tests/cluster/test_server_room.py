@@ -34,9 +34,7 @@ def put_clocks(cluster: LocalCluster, off_ms: int, *indexes: int) -> None:
         (cluster.nodes[index].path / CLOCK_FILE).write_text(str(off_ms))
 
 
-async def reads(
-    cluster: LocalCluster, records: list[bytes], custodian: int = 0
-) -> sdk.reading.DecidedRequest:
+async def reads(cluster: LocalCluster, records: list[bytes], custodian: int = 0) -> sdk.reading.Asked:
     """Ask anew, and read."""
     asked = await sdk.reading.request(cluster.session(1), "TREAT", record_ids=records)
     (opened,) = await sdk.reading.fetch(cluster.session(1), asked, cluster.clients[custodian])

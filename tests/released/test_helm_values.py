@@ -11,7 +11,7 @@ from aiohttp import web
 
 from tests.support.copying import PREVIOUS_RELEASE, RECENT_RELEASES, RELEASE_0_4, released
 from tests.support.deployed import DEPLOY, program
-from tests.unit.gateway.smart.hospital import serving
+from tests.unit.gateway.protocols.smart.hospital import serving
 
 pytestmark = pytest.mark.integration
 

@@ -17,7 +17,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_of
 from tests.cluster.upgrade_fixtures import forget_empty_sections, node_of
 from tests.support.copying import PREVIOUS_RELEASE, RELEASE_0_4, released, run_released
-from tests.unit.gateway.smart.hospital import BACK, Provider, serving
+from tests.unit.gateway.protocols.smart.hospital import BACK, Provider, serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 

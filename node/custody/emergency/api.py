@@ -56,7 +56,7 @@ class Signer:
 
 
 @dataclass(frozen=True, slots=True)
-class ReleasedSummary:
+class Given:
     """An encrypted emergency summary, with the signed log entry that records its release."""
 
     envelope: bytes
@@ -81,7 +81,7 @@ class EmergencyService(Protocol):
 
     async def open_summary(
         self, patient: bytes, reason: Reason, opened_ms: int, signers: Sequence[Signer]
-    ) -> ReleasedSummary:
+    ) -> Given:
         """Log the access, then return a patient's encrypted summary. This is allowed only while no quorum is
         reachable.
 

@@ -26,7 +26,7 @@ from consilium.ledger.execution import OK
 from consilium.ledger.state import StateReader
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.consensus.ports import InstitutionSubmitter
-from consilium.node.custody.emergency.api import Alarms, ReleasedSummary, ReviewBacklog, Signer
+from consilium.node.custody.emergency.api import Alarms, Given, ReviewBacklog, Signer
 from consilium.node.custody.emergency.summaries import SummaryService
 from consilium.runtime.cache import BoundedCache
 from consilium.runtime.jobs import Periodic, despite_failures
@@ -88,7 +88,7 @@ class Oversight:
 
     async def open_summary(
         self, patient: bytes, reason: Reason, opened_ms: int, signers: Sequence[Signer]
-    ) -> ReleasedSummary:
+    ) -> Given:
         has_quorum = self._reaches_quorum()
         released_summary = await asyncio.to_thread(
             self._require_service().open, patient, reason, opened_ms, signers, in_reach=has_quorum

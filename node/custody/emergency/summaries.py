@@ -26,7 +26,7 @@ from consilium.contracts.people import (
 from consilium.ledger.crypto import Digest, verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
-from consilium.node.custody.emergency.api import ReleasedSummary, Signer
+from consilium.node.custody.emergency.api import Given, Signer
 from consilium.node.custody.emergency.summary_log import Logged, SummaryLog
 from consilium.node.stores.encryption import EncryptedFiles
 from consilium.runtime.clock import NodeClock
@@ -97,7 +97,7 @@ class SummaryService:
 
     def open(
         self, patient: bytes, reason: Reason, opened_ms: int, signers: Sequence[Signer], *, in_reach: bool
-    ) -> ReleasedSummary:
+    ) -> Given:
         """Log the access, then return the summary (see `EmergencyService`).
 
         `in_reach` is whether a quorum is reachable.
@@ -148,7 +148,7 @@ class SummaryService:
         )
         reported_position = summaries.openings_of(state, self.institution)
         log_record = self.log.write(entry, self._wallet.signing, reported_position)
-        return ReleasedSummary(envelope, log_record.entry, log_record.institution_key, log_record.signature)
+        return Given(envelope, log_record.entry, log_record.institution_key, log_record.signature)
 
     def unreported(self, state: StateReader) -> int:
         """Return the number of log entries that are not on the chain yet."""

@@ -231,7 +231,7 @@ async def _decisions(
 
 async def _read(
     session: Session, custodian: Any, record_ids: Sequence[bytes], *, certified: bool = True
-) -> tuple[reading.DecidedRequest, int]:
+) -> tuple[reading.Asked, int]:
     """Request a slice of records and decrypt the allowed ones. Return the request and how many were decrypted."""
     access_request = await reading.request(session, PURPOSE, record_ids=record_ids, certified=certified)
     if not any(verdict.allow for verdict in access_request.decision.verdicts):

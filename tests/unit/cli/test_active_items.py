@@ -24,7 +24,7 @@ from consilium.cli.main import app
 from consilium.client import wallet as wallets
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.charts import access, decisions
-from consilium.client.operations.charts.access import DecidedRequest, Fetched
+from consilium.client.operations.charts.access import Asked, Fetched
 from consilium.client.operations.consent import representation as representing
 from consilium.client.operations.records import epochs, records as recording
 from consilium.client.wallet import Wallet
@@ -80,7 +80,7 @@ def custody(monkeypatch: pytest.MonkeyPatch) -> Custody:
     made = Custody(monkeypatch)
     header: Any = SimpleNamespace(fields=HeaderFields("Observation", "o", "application/fhir+json"))
 
-    async def collect(session: Any, asked: DecidedRequest, *custodians: Any, **options: Any) -> Fetched:
+    async def collect(session: Any, asked: Asked, *custodians: Any, **options: Any) -> Fetched:
         found = await made._collect(session, asked, custodians, **options)
         return Fetched(tuple(replace(one, header=header) for one in found.opened), found.withheld)
 

@@ -110,7 +110,7 @@ class Offline:
 class OtherCustodian:
     """Keeps another compartment of the patient, and has nothing to release from it."""
 
-    def __init__(self, care: MemoryNetwork, asked: access.DecidedRequest) -> None:
+    def __init__(self, care: MemoryNetwork, asked: access.Asked) -> None:
         self._institution, self._asked = care.west.identity, asked
 
     async def status(self) -> dict[str, str]:

@@ -18,7 +18,7 @@ from consilium.appkit.cli.signing import Made, anybody, committed, institution, 
 from consilium.cli.context.nodes import Target, target
 from consilium.cli.emergency.commands import Reason
 from consilium.client.operations.consent import summaries
-from consilium.client.operations.consent.summaries import Person, ReleasedSummary
+from consilium.client.operations.consent.summaries import Given, Person
 from consilium.client.rpc.values import Hex32, Hex64
 from consilium.client.session import Session
 from consilium.client.user_files import SECRET_MODE, read_bounded, read_json, require_free, write_new
@@ -242,9 +242,9 @@ async def open_(
 
 def _read_log_copy(
     copy: Annotated[Path, argument("OPENING", "The copy of the log entry (FILE.opening).")],
-) -> ReleasedSummary:
+) -> Given:
     copy_file = read_json(copy, CopyFile)
-    return ReleasedSummary(
+    return Given(
         b"",
         summaries.entry_from(copy_file.entry),
         bytes(copy_file.institution_key),
@@ -257,7 +257,7 @@ def _read_log_copy(
     epilog=example("consilium summaries report ada.summary.opening --node demo/node-1 --wallet lee.wallet"),
 )
 @signed(by=anybody)
-async def report_(session: Session, given: Annotated[ReleasedSummary, Made(_read_log_copy)]) -> Answer:
+async def report_(session: Session, given: Annotated[Given, Made(_read_log_copy)]) -> Answer:
     """Report the opening of a summary as one of its two key holders.
 
     The institution's node also does this automatically.

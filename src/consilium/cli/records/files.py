@@ -18,7 +18,7 @@ from consilium.appkit.cli.output import Answer, Report, example
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, signed
 from consilium.client.operations.charts import files
-from consilium.client.operations.charts.access import DecidedRequest
+from consilium.client.operations.charts.access import Asked
 from consilium.client.operations.charts.charts import Asker
 from consilium.client.operations.charts.decisions import KeptDecisions
 from consilium.client.operations.charts.files import Progress, ReadFile
@@ -151,7 +151,7 @@ async def read_file(
     purpose: str,
     record_id: bytes,
     out_folder: Path,
-    access_request: DecidedRequest,
+    access_request: Asked,
     decisions: KeptDecisions,
     requester: Asker,
     progress: Progress,

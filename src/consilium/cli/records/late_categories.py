@@ -7,7 +7,7 @@ gateway, so the command does the work of the job `categories.charts` for the cha
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from functools import partial
 from typing import Final
 
@@ -20,8 +20,13 @@ from consilium.ledger.errors import Refused
 CHARTS_NAMED_MAX: Final = 10
 
 
-async def protect_dependents(importer: Importer, patients: Collection[bytes]) -> Refused | None:
-    """Classify those of the charts again that are queued. If some fail, they stay queued, and the error is returned."""
+async def protect_dependents(
+    importer: Importer, patients: Collection[bytes], warn: Callable[[str], None]
+) -> Refused | None:
+    """Classify those of the charts again that are queued. If some fail, they stay queued, and the error is returned.
+
+    A wallet that stays locked only causes a warning, because released imports succeed without that wallet.
+    """
     journal, database = importer.journal, importer.journal.database
     if not (queued_patients := await database.run(dependencies.queued_among, database, patients)):
         return None
@@ -37,7 +42,12 @@ async def protect_dependents(importer: Importer, patients: Collection[bytes]) ->
             try:
                 await protect_queued(session, journal, patient, partial(reclassifier.reclassify, patient))
             except Refused as refusal:
-                failures.append(f"{patient.hex()} ({refusal.code})")
+                if refusal.code == "wallet.wrong_passphrase":
+                    warn(
+                        f"Earlier records of {patient.hex()} were not classified again ({refusal.code}). Start the gateway."
+                    )
+                else:
+                    failures.append(f"{patient.hex()} ({refusal.code})")
     if not failures:
         return None
     return Refused(

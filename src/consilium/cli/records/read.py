@@ -25,7 +25,7 @@ from consilium.cli.context.custodians import custodian_targets
 from consilium.cli.context.nodes import Target, target
 from consilium.cli.context.write_reasons import reason_value
 from consilium.client.operations.charts import charts
-from consilium.client.operations.charts.access import DecidedRequest, Opened
+from consilium.client.operations.charts.access import Asked, Opened
 from consilium.client.operations.charts.charts import Slice
 from consilium.client.operations.charts.decisions import KeptDecisions
 from consilium.client.operations.records import copies, corrections
@@ -193,7 +193,7 @@ def _saved_decisions(report: Report, out_folder: Path) -> KeptDecisions:
     The user is told if a saved decision has expired and must be requested again.
     """
 
-    def report_expiry(access_request: DecidedRequest, refusal: Refused) -> None:
+    def report_expiry(access_request: Asked, refusal: Refused) -> None:
         decided_at = when(access_request.decision.time_ms)
         report.note(
             f"the access decision of {decided_at} is no longer valid, so a new one is requested: {refusal.words}"

@@ -15,7 +15,7 @@ from consilium.client.crypto.envelope import Context, parse
 from consilium.client.crypto.release import open_release, seal_release
 from consilium.client.crypto.sharing import CompartmentKey, encrypt_key_shares, make_compartment
 from consilium.client.operations.charts import access as reading
-from consilium.client.operations.charts.access import DecidedRequest, release_digest
+from consilium.client.operations.charts.access import Asked, release_digest
 from consilium.client.operations.consent import consent as consenting
 from consilium.client.operations.records import records as recording
 from consilium.client.operations.records.records import Imported, Payload, current_epoch, general_compartment
@@ -64,9 +64,7 @@ async def permit(care: MemoryNetwork, grantee: Session, days: int = 1) -> bytes:
     return consent
 
 
-async def allowed(
-    care: MemoryNetwork, count: int = 3, **request: Any
-) -> tuple[Imported, DecidedRequest, bytes]:
+async def allowed(care: MemoryNetwork, count: int = 3, **request: Any) -> tuple[Imported, Asked, bytes]:
     """Records, a consent, and a decision that allows `south` to read them."""
     imported = await care.import_notes(count)
     consent = await permit(care, care.south)
@@ -78,7 +76,7 @@ async def allowed(
 def sign(
     care: MemoryNetwork,
     who: Session,
-    asked: DecidedRequest,
+    asked: Asked,
     operation_index: int = 0,
     chain_id: bytes | None = None,
 ) -> bytes:
@@ -86,17 +84,17 @@ def sign(
     return who.wallet.signing.sign(digest)
 
 
-def obey(care: MemoryNetwork, asked: DecidedRequest, who: Session | None = None) -> Released:
+def obey(care: MemoryNetwork, asked: Asked, who: Session | None = None) -> Released:
     return care.custodian.release(asked.transaction, 0, sign(care, who or care.south, asked))
 
 
-def refusal(care: MemoryNetwork, asked: DecidedRequest, who: Session | None = None) -> str:
+def refusal(care: MemoryNetwork, asked: Asked, who: Session | None = None) -> str:
     with pytest.raises(Refused) as refused:
         obey(care, asked, who)
     return code_of(refused)
 
 
-def named(released: Released, asked: DecidedRequest) -> list[bytes]:
+def named(released: Released, asked: Asked) -> list[bytes]:
     return [
         one.record
         for one in open_release(released.sealed_partials, asked.ephemeral, asked.transaction).partials
@@ -548,7 +546,7 @@ async def test_a_wrapped_key_copied_into_an_attackers_envelope_decrypts_nothing(
     assert refusal(care, asked) == "sealing.bad_proof"
 
 
-async def pages(care: MemoryNetwork, asked: DecidedRequest) -> list[Released]:
+async def pages(care: MemoryNetwork, asked: Asked) -> list[Released]:
     """All pages of a release."""
     found = [obey(care, asked)]
     while found[-1].next is not None:
@@ -598,7 +596,7 @@ async def test_a_large_compartment_is_examined_page_by_page(
     assert [one.record for one in opened] == list(imported.records)
 
 
-async def ward_round(care: MemoryNetwork) -> tuple[Imported, Imported, DecidedRequest, bytes]:
+async def ward_round(care: MemoryNetwork) -> tuple[Imported, Imported, Asked, bytes]:
     """Petra's and Paul's records in one decision that allows both, and Petra's consent."""
     petras = await care.import_notes(2)
     paul = wallet_of("paul")

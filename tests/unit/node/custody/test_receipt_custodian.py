@@ -12,7 +12,7 @@ import pytest
 
 from consilium.client.custody import routing
 from consilium.client.operations.charts import access as reading, erasure
-from consilium.client.operations.charts.access import DecidedRequest, release_digest
+from consilium.client.operations.charts.access import Asked, release_digest
 from consilium.client.operations.consent import consent as consenting
 from consilium.client.operations.records import corrections
 from consilium.client.rpc.results import Released
@@ -137,7 +137,7 @@ def remote(care: MemoryNetwork, nodes: list[Node]) -> Remote:
     return Remote(care, nodes)
 
 
-async def permitted(care: MemoryNetwork, count: int = 2) -> tuple[DecidedRequest, bytes]:
+async def permitted(care: MemoryNetwork, count: int = 2) -> tuple[Asked, bytes]:
     """South may read, and has asked; with the consent."""
     imported = await care.import_notes(count)
     now_ms = care.node.clock.wall_ms
@@ -153,9 +153,7 @@ async def permitted(care: MemoryNetwork, count: int = 2) -> tuple[DecidedRequest
     return asked, found
 
 
-async def code_of(
-    remote: Remote, asked: DecidedRequest, who: Session | None = None, operation: int = 0
-) -> str:
+async def code_of(remote: Remote, asked: Asked, who: Session | None = None, operation: int = 0) -> str:
     session = who or remote.care.south
     signature = session.wallet.signing.sign(release_digest(session.chain_id, asked.transaction, operation))
     try:

@@ -184,7 +184,7 @@ async def care() -> AsyncIterator[MemoryNetwork]:
         yield made
 
 
-async def read(care: MemoryNetwork) -> access.DecidedRequest:
+async def read(care: MemoryNetwork) -> access.Asked:
     imported = await care.import_notes(2)
     now_ms = care.node.clock.wall_ms
     await consent.grant(

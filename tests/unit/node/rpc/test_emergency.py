@@ -14,7 +14,7 @@ from consilium.contracts.access.emergency import (
 )
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.node.custody.emergency.api import Alarms, ReleasedSummary, ReviewBacklog, Signer
+from consilium.node.custody.emergency.api import Alarms, Given, ReviewBacklog, Signer
 from consilium.testkit.contracts import ContractHarness
 from tests.unit.contracts import summarising
 from tests.unit.node.fake_node import TOKEN, FakeNode, served
@@ -40,9 +40,9 @@ class Desk:
 
     async def open_summary(
         self, patient: bytes, reason: Reason, opened_ms: int, signers: Sequence[Signer]
-    ) -> ReleasedSummary:
+    ) -> Given:
         self.asked.append((patient, reason, opened_ms, *signers))
-        return ReleasedSummary(b"sealed", summarising.opening(ContractHarness()), KEY, SIGNATURE)
+        return Given(b"sealed", summarising.opening(ContractHarness()), KEY, SIGNATURE)
 
 
 @pytest.fixture

@@ -29,7 +29,7 @@ from consilium.client.operations.charts.access_results import (
     LOST,
     NOT_COPIED,
     REPLACED,
-    DecidedRequest,
+    Asked,
     Fetched,
     Opened,
     Withheld,
@@ -75,7 +75,6 @@ __all__ = [
     "SPARE_AFTER_S",
     "WITHHELD_BYTES",
     "Asked",
-    "DecidedRequest",
     "Fetched",
     "Opened",
     "Withheld",
@@ -93,7 +92,6 @@ __all__ = [
     "withheld_refusal",
 ]
 
-Asked = DecidedRequest  # Earlier releases use this name.
 
 _RELEASE_TAG: Final = Tag("consilium/release-request/1")
 COPIED_S: Final = 15.0
@@ -138,7 +136,7 @@ async def request(
     certified: bool = True,
     application: bytes | None = None,
     automated: bool = False,
-) -> DecidedRequest:
+) -> Asked:
     """Request access to records or whole compartments for one purpose.
 
     Args:
@@ -171,12 +169,10 @@ async def request(
     )
     committed = await session.submit([operation("access.request", body)], certified=certified)
     decision = codec.decode(committed.leaf.results[0], access.Decision, RESULT_BYTES_MAX)
-    return DecidedRequest(committed.id, committed.height, decision, ephemeral_key)
+    return Asked(committed.id, committed.height, decision, ephemeral_key)
 
 
-async def fetch(
-    session: Session, asked: DecidedRequest, *custodians: RpcClient, partial: bool = False
-) -> Fetched:
+async def fetch(session: Session, asked: Asked, *custodians: RpcClient, partial: bool = False) -> Fetched:
     """Fetch and decrypt all records that a decision allows.
 
     A failing, dishonest or unresponsive custodian is ignored if enough others respond.
@@ -225,7 +221,7 @@ def withheld_refusal(found: Fetched) -> Refused:
 
 async def collect(
     session: Session,
-    asked: DecidedRequest,
+    asked: Asked,
     *custodians: RpcClient,
     envelope_bytes_max: int | None = None,
     opening: Callable[[], None] = lambda: None,
@@ -295,14 +291,14 @@ async def collect(
         ledger_cache.forget_keys()
 
 
-def _may_have_segments(access_request: DecidedRequest) -> bool:
+def _may_have_segments(access_request: Asked) -> bool:
     return any(
         verdict.allow and (verdict.records is None or len(verdict.records) >= SEGMENT_READ_RECORDS_MIN)
         for verdict in access_request.decision.verdicts
     )
 
 
-def _lists_many(access_request: DecidedRequest) -> bool:
+def _lists_many(access_request: Asked) -> bool:
     if access_request.wanted_ids is not None:
         return len(access_request.wanted_ids) >= MANY_RECORDS
     return (
@@ -312,7 +308,7 @@ def _lists_many(access_request: DecidedRequest) -> bool:
 
 
 async def _overlapped_resharing(
-    ledger_cache: LedgerCache, access_request: DecidedRequest, withheld: Sequence[Withheld]
+    ledger_cache: LedgerCache, access_request: Asked, withheld: Sequence[Withheld]
 ) -> bool:
     """Return whether a re-sharing during this read may explain why records are withheld."""
     suspect_failures = [failure for failure in withheld if resharing.is_symptom(failure.refusal)]
@@ -357,7 +353,7 @@ def lacks_copy(refusal: Refused, responses: Iterable[Answer | Refused]) -> bool:
     )
 
 
-def is_being_copied(asked: DecidedRequest, missing: Iterable[records.Record | None]) -> bool:
+def is_being_copied(asked: Asked, missing: Iterable[records.Record | None]) -> bool:
     """Return whether a missing record is so new that custodians may still be copying it from its author.
 
     Args:
@@ -373,7 +369,7 @@ def is_being_copied(asked: DecidedRequest, missing: Iterable[records.Record | No
 
 async def _collect(
     ledger_cache: LedgerCache,
-    access_request: DecidedRequest,
+    access_request: Asked,
     custodians: Sequence[RpcClient],
     responses: dict[int, Answer | Refused],
     envelope_bytes_max: int | None,
@@ -479,7 +475,7 @@ async def _collect(
 
 async def _wait(
     ledger_cache: LedgerCache,
-    access_request: DecidedRequest,
+    access_request: Asked,
     requests: ConcurrentRequests[int, Answer | Refused],
     responses: dict[int, Answer | Refused],
     late_s: float,
@@ -509,7 +505,7 @@ async def _wait(
 
 
 async def _below_threshold(
-    ledger_cache: LedgerCache, access_request: DecidedRequest, responses: Mapping[int, Answer | Refused]
+    ledger_cache: LedgerCache, access_request: Asked, responses: Mapping[int, Answer | Refused]
 ) -> tuple[dict[routing.EpochId, set[int]], int]:
     """For each epoch with a record that lacks partial decryptions, return the share indexes of the custodians that have
     answered.
@@ -540,7 +536,7 @@ async def _below_threshold(
 
 
 async def _unavailable_records(
-    ledger_cache: LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer | Refused]
+    ledger_cache: LedgerCache, access_request: Asked, responses: Sequence[Answer | Refused]
 ) -> list[bytes]:
     """Return the ids of records that the contacted custodians lack a share or envelope for, but that others may
     release.
@@ -585,7 +581,7 @@ async def _unavailable_records(
 
 async def _unanswered_records(
     ledger_cache: LedgerCache,
-    access_request: DecidedRequest,
+    access_request: Asked,
     responses: Sequence[tuple[RpcClient, Answer | Refused]],
     fetched_records: Fetched,
 ) -> list[Withheld]:
@@ -650,7 +646,7 @@ def _in_order(responses: Mapping[int, Answer | Refused]) -> list[Answer | Refuse
 
 
 async def _try_decrypt_early(
-    ledger_cache: LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer | Refused]
+    ledger_cache: LedgerCache, access_request: Asked, responses: Sequence[Answer | Refused]
 ) -> Fetched | None:
     """Return the allowed records if these responses suffice to decrypt all of them, otherwise None."""
     successful_responses = [response for response in responses if isinstance(response, Answer)]
@@ -670,7 +666,7 @@ async def _try_decrypt_early(
 
 
 async def _expected(
-    ledger_cache: LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer]
+    ledger_cache: LedgerCache, access_request: Asked, responses: Sequence[Answer]
 ) -> dict[bytes, records.Record | None]:
     """Return the records that must open before a read can end without waiting for the other custodians.
 

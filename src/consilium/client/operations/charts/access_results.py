@@ -30,7 +30,7 @@ LARGE: Final = "vault.oversized"
 
 
 @dataclass(frozen=True, slots=True)
-class DecidedRequest:
+class Asked:
     """An access request with the ledger's decision.
 
     The `ephemeral` key decrypts the custodians' responses. It is only ever stored encrypted to the reader's wallet
@@ -106,7 +106,7 @@ class Fetched(Sequence[Opened]):
         return self.opened[index]
 
 
-def verdict_of(asked: DecidedRequest, identifier: bytes, record: records.Record | None) -> int | None:
+def verdict_of(asked: Asked, identifier: bytes, record: records.Record | None) -> int | None:
     """Find the verdict that allows reading a record.
 
     Args:

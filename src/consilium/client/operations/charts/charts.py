@@ -18,7 +18,7 @@ from consilium.client.operations.charts.access import (
     COPIED_POLL_S,
     COPIED_S,
     LOST,
-    DecidedRequest,
+    Asked,
     Fetched,
     Opened,
     Withheld,
@@ -78,7 +78,7 @@ class Slice:
     `files.fetch`.
     """
 
-    asked: DecidedRequest
+    asked: Asked
     opened: tuple[Opened, ...]
     withheld: tuple[Withheld, ...] = ()
     linked: tuple[bytes, ...] = ()
@@ -200,7 +200,7 @@ async def read_records(
 
     async def read_batch(
         batch: Sequence[bytes], on_allowed: Callable[[], None]
-    ) -> tuple[DecidedRequest, Slice | Refused]:
+    ) -> tuple[Asked, Slice | Refused]:
         access_request = await decisions.request(
             session, purpose, record_ids=batch, application=asker.application, automated=asker.automated
         )
@@ -264,7 +264,7 @@ async def read_records(
         raise Refused(last_withheld.refusal.code, message)
 
 
-_Outcome = tuple[DecidedRequest, Slice | Refused]
+_Outcome = tuple[Asked, Slice | Refused]
 
 
 async def read_own_records(session: Session, lines: Collection[RecordLine]) -> AsyncIterator[Slice]:
@@ -545,7 +545,7 @@ async def links_in(
 async def _fetch_slice(
     session: Session,
     custodian: Custodians,
-    access_request: DecidedRequest,
+    access_request: Asked,
     wait_s: float,
     *,
     with_files: bool = False,

@@ -14,7 +14,7 @@ from typing import Final, Protocol
 
 from consilium.client.crypto import boxes
 from consilium.client.operations.charts import access as reading
-from consilium.client.operations.charts.access import DecidedRequest
+from consilium.client.operations.charts.access import Asked
 from consilium.client.session import Session
 from consilium.contracts.access import access
 from consilium.ledger import codec
@@ -48,11 +48,11 @@ class Decisions(Protocol):
         compartments: Sequence[bytes] | None = None,
         application: bytes | None = None,
         automated: bool = False,
-    ) -> DecidedRequest:
+    ) -> Asked:
         """Return a decision for the request, like `access.request`."""
         ...
 
-    def ended(self, asked: DecidedRequest, refusal: Refused) -> bool:
+    def ended(self, asked: Asked, refusal: Refused) -> bool:
         """Report that a custodian has rejected this access decision as no longer valid.
 
         Return True if the decision was reused from an earlier attempt, so that a new request may succeed.
@@ -72,7 +72,7 @@ class FromLedger:
         compartments: Sequence[bytes] | None = None,
         application: bytes | None = None,
         automated: bool = False,
-    ) -> DecidedRequest:
+    ) -> Asked:
         return await reading.request(
             session,
             purpose,
@@ -82,7 +82,7 @@ class FromLedger:
             automated=automated,
         )
 
-    def ended(self, asked: DecidedRequest, refusal: Refused) -> bool:
+    def ended(self, asked: Asked, refusal: Refused) -> bool:
         return False
 
 
@@ -119,7 +119,7 @@ class KeptDecisions:
     def __init__(
         self,
         folder: Path,
-        tell: Callable[[DecidedRequest, Refused], None] = lambda access_request, refusal: None,
+        tell: Callable[[Asked, Refused], None] = lambda access_request, refusal: None,
     ) -> None:
         self._folder = folder
         self._on_ended = tell
@@ -135,7 +135,7 @@ class KeptDecisions:
         compartments: Sequence[bytes] | None = None,
         application: bytes | None = None,
         automated: bool = False,
-    ) -> DecidedRequest:
+    ) -> Asked:
         """Return the stored decision for this request, or request a new one.
 
         Raises OSError and the errors of `access.request`.
@@ -173,7 +173,7 @@ class KeptDecisions:
             await asyncio.to_thread(_write, path, access_request, session)
         return access_request
 
-    def ended(self, asked: DecidedRequest, refusal: Refused) -> bool:
+    def ended(self, asked: Asked, refusal: Refused) -> bool:
         """Delete a stored access decision that is no longer valid. Return True if it was reused from an earlier
         attempt.
         """
@@ -193,7 +193,7 @@ class KeptDecisions:
         self._paths_by_transaction.clear()
 
 
-def _read(path: Path, session: Session) -> DecidedRequest | None:
+def _read(path: Path, session: Session) -> Asked | None:
     """Load a stored decision. Return None if it is missing, invalid or encrypted to another wallet."""
     try:
         raw = boxes.open_sealed(session.wallet.encryption, files.read_bounded(path, STORED_BYTES_MAX))
@@ -208,12 +208,10 @@ def _read(path: Path, session: Session) -> DecidedRequest | None:
         return None
     if not any(verdict.allow for verdict in stored_decision.decision.verdicts):
         return None
-    return DecidedRequest(
-        stored_decision.transaction, stored_decision.height, stored_decision.decision, ephemeral_key
-    )
+    return Asked(stored_decision.transaction, stored_decision.height, stored_decision.decision, ephemeral_key)
 
 
-def _write(path: Path, access_request: DecidedRequest, session: Session) -> None:
+def _write(path: Path, access_request: Asked, session: Session) -> None:
     stored_decision = _StoredDecision(
         STORED_VERSION,
         access_request.transaction,

@@ -33,7 +33,7 @@ from consilium.client.custody.releases import (
 from consilium.client.operations.charts.access_results import (
     LARGE,
     REPLACED,
-    DecidedRequest,
+    Asked,
     Fetched,
     Opened,
     Withheld,
@@ -93,7 +93,7 @@ class LedgerCache:
         """Drop the cached keys, whose commitments a re-sharing may have changed."""
         self._keys.clear()
 
-    async def allowed(self, access_request: DecidedRequest) -> dict[bytes, records.Record | None]:
+    async def allowed(self, access_request: Asked) -> dict[bytes, records.Record | None]:
         """Return all records that the decision allows: those it lists, and the visible records of allowed
         compartments.
         """
@@ -118,7 +118,7 @@ class LedgerCache:
             self._allowed_ids = list(dict.fromkeys(record_ids))
         return await self.entries(self._allowed_ids)
 
-    async def prepare(self, access_request: DecidedRequest) -> None:
+    async def prepare(self, access_request: Asked) -> None:
         """Prefetch the entries and keys needed to decrypt the decision's records. Raises like `key`."""
         for record in (await self.allowed(access_request)).values():
             if record is not None:
@@ -126,7 +126,7 @@ class LedgerCache:
 
 
 async def decrypt_released(
-    ledger_cache: LedgerCache, access_request: DecidedRequest, responses: Sequence[Answer | Refused]
+    ledger_cache: LedgerCache, access_request: Asked, responses: Sequence[Answer | Refused]
 ) -> Fetched:
     """Decrypt the released records and list the rest as withheld."""
     session = ledger_cache.session
@@ -273,7 +273,7 @@ def _basis_of(state: StateReader, bundle: tuple[bytes, bytes]) -> writing.Writte
 
 
 def select_allowed(
-    access_request: DecidedRequest, records_by_id: Mapping[bytes, records.Record | None]
+    access_request: Asked, records_by_id: Mapping[bytes, records.Record | None]
 ) -> dict[bytes, tuple[records.Record, int]]:
     """Select the records that the decision allows, each with the index of its verdict."""
     allowed_records: dict[bytes, tuple[records.Record, int]] = {}
@@ -285,7 +285,7 @@ def select_allowed(
 
 
 def _in_decision_order(
-    access_request: DecidedRequest, allowed_records: Mapping[bytes, tuple[records.Record, int]]
+    access_request: Asked, allowed_records: Mapping[bytes, tuple[records.Record, int]]
 ) -> dict[bytes, tuple[records.Record, int]]:
     """Sort records by verdict, and then as it lists them, or else oldest first. A release has its segments last."""
     listed_positions = {
@@ -307,7 +307,7 @@ def _in_decision_order(
 
 
 def _unreleased_records(
-    access_request: DecidedRequest, responses: Sequence[Answer], refusals: Sequence[Refused]
+    access_request: Asked, responses: Sequence[Answer], refusals: Sequence[Refused]
 ) -> list[Withheld]:
     """List the allowed records that no custodian released, with the reasons given.
 

@@ -41,7 +41,7 @@ from consilium.client.custody.quorum_request import ConcurrentRequests
 from consilium.client.custody.record_keys import RangeSource, RecordKey
 from consilium.client.documents import listings, part2_notice
 from consilium.client.operations.charts import access as reading
-from consilium.client.operations.charts.access import DecidedRequest, release_digest
+from consilium.client.operations.charts.access import Asked, release_digest
 from consilium.client.operations.charts.decisions import ENDED, KeptDecisions
 from consilium.client.operations.records.corrections import correction_operations
 from consilium.client.operations.records.records import author_of, place_for
@@ -115,7 +115,7 @@ class ReleasedKey(NamedTuple):
     signature: bytes
     custodians: list[RpcClient]
 
-    def sources(self, asked: DecidedRequest) -> list[RangeSource]:
+    def sources(self, asked: Asked) -> list[RangeSource]:
         """Return a source of the envelope's ranges for each custodian."""
 
         async def read_range(custodian: RpcClient, start: int, end: int) -> bytes:
@@ -319,7 +319,7 @@ async def read(
     *,
     application: bytes | None = None,
     automated: bool = False,
-    asked: DecidedRequest | None = None,
+    asked: Asked | None = None,
     decisions: KeptDecisions | None = None,
 ) -> ReadFile:
     """Request access to a record and download it to `target`, replacing any existing file.
@@ -367,7 +367,7 @@ async def read(
 
 async def fetch(
     session: Session,
-    asked: DecidedRequest,
+    asked: Asked,
     custodians: Sequence[RpcClient],
     record: bytes,
     target: Path,
@@ -421,7 +421,7 @@ async def fetch(
 
 
 async def release(
-    session: Session, asked: DecidedRequest, custodians: Sequence[RpcClient], record: bytes
+    session: Session, asked: Asked, custodians: Sequence[RpcClient], record: bytes
 ) -> ReleasedKey:
     """Obtain the key and the header of a record that a decision allows, without downloading its content.
 
@@ -499,7 +499,7 @@ async def release(
 
 
 async def _find_sources(
-    access_request: DecidedRequest,
+    access_request: Asked,
     custodians: Sequence[RpcClient],
     refusals: list[Refused],
     record_id: bytes,
@@ -543,7 +543,7 @@ async def _find_sources(
 
 
 async def _fetch_source(
-    access_request: DecidedRequest, custodian: RpcClient, record_id: bytes, signature: bytes
+    access_request: Asked, custodian: RpcClient, record_id: bytes, signature: bytes
 ) -> _Source:
     """Fetch a custodian's partial decryption and the start of the envelope. Raises Refused if it releases nothing."""
     async with open_record(
@@ -563,7 +563,7 @@ async def _fetch_source(
 class _Download(NamedTuple):
     """An envelope download that fails over from one custodian to the next."""
 
-    access_request: DecidedRequest
+    access_request: Asked
     record: bytes
     signature: bytes
     custodians: list[RpcClient]

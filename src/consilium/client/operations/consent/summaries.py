@@ -52,16 +52,13 @@ class Person:
 
 
 @dataclass(frozen=True, slots=True)
-class ReleasedSummary:
+class Given:
     """A node's response to offline emergency access: the envelope and the log entry that the institution signed."""
 
     envelope: bytes
     entry: summaries.SummaryOpening
     institution_key: bytes
     signature: bytes
-
-
-Given = ReleasedSummary  # Earlier releases use this name.
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +69,7 @@ class OpenedSummary:
     """
 
     payload: bytes
-    given: ReleasedSummary
+    given: Given
 
 
 async def make_key(
@@ -226,7 +223,7 @@ async def open_offline(
     ]
     response = await open_summary(node, patient, reason, now_ms, signatures)
     log_entry = entry_from(response.entry)
-    signed_release = ReleasedSummary(
+    signed_release = Given(
         response.envelope, log_entry, bytes(response.institution_key), bytes(response.signature)
     )
     return OpenedSummary(
@@ -260,7 +257,7 @@ async def _read_state(node: RpcClient, slot: Slot[_W], *key_parts: bytes) -> _W 
     return None if raw is None else slot.decode(raw)
 
 
-async def report(session: Session, given: ReleasedSummary, returned_ms: int) -> Committed:
+async def report(session: Session, given: Given, returned_ms: int) -> Committed:
     """Report offline emergency access to the ledger from the clinicians' copy of the log entry.
 
     The node also reports it.

@@ -18,7 +18,7 @@ from typing import Final
 
 from consilium.client.content_ids import listing_id
 from consilium.client.operations.charts import access as reading, charts, files
-from consilium.client.operations.charts.access import DecidedRequest, Fetched, Opened
+from consilium.client.operations.charts.access import Asked, Fetched, Opened
 from consilium.client.operations.charts.decisions import ENDED
 from consilium.client.operations.network.history import RecordLine
 from consilium.client.rpc import RpcClient
@@ -125,7 +125,7 @@ class Opening:
         self._error: Refused | None = None
         self._task: asyncio.Task[None] | None = None
         self._has_summary = asyncio.Event()
-        self._request: DecidedRequest | None = None
+        self._request: Asked | None = None
         """The decision on whole compartments."""
         self._covered_ids: set[bytes] = set()
         """The records that this decision covers, and that the custodians have yet to release."""
@@ -251,7 +251,7 @@ class Opening:
             if line.record not in self._settled_ids and line.record not in self._covered_ids
         ]
 
-    async def _request_compartments(self, compartments: Sequence[bytes]) -> DecidedRequest:
+    async def _request_compartments(self, compartments: Sequence[bytes]) -> Asked:
         requester = self._requester
         request = await reading.request(
             requester.session,
@@ -278,7 +278,7 @@ class Opening:
         self._covered_ids = {line.record for line in lines if line.compartment in allowed}
         self._deny(line.record for line in lines if line.compartment not in allowed)
 
-    async def _read_covered(self, request: DecidedRequest) -> None:
+    async def _read_covered(self, request: Asked) -> None:
         """Fetch the types that are needed first, or else all records that the decision covers."""
         requester = self._requester
         first_types = requester.searched_types if requester.accepts_excerpt else SUMMARY_TYPES
@@ -321,7 +321,7 @@ class Opening:
         )
         return single_count >= max(STAGED_RECORDS_MIN, record_count // 2)
 
-    def _accept(self, request: DecidedRequest, fetched: Fetched) -> list[reading.Withheld]:
+    def _accept(self, request: Asked, fetched: Fetched) -> list[reading.Withheld]:
         """Keep the opened records, and return the failures. A large file is left to a request by id."""
         self._result.reads += [(record, (request.transaction, 0)) for record in fetched.opened]
         self._settled_ids.update(record.record for record in fetched.opened)
@@ -337,9 +337,7 @@ class Opening:
             if withheld.record is None or withheld.record in self._covered_ids
         ]
 
-    def _excluded_by_conditions(
-        self, request: DecidedRequest, failures: Sequence[reading.Withheld]
-    ) -> list[bytes]:
+    def _excluded_by_conditions(self, request: Asked, failures: Sequence[reading.Withheld]) -> list[bytes]:
         """Return the records that the custodians have omitted because of a consent's conditions or a later version."""
         failed_verdicts = {failure.verdict for failure in failures if failure.record is None}
         omitted_ids = self._covered_ids.difference(failure.record for failure in failures)
@@ -408,7 +406,7 @@ class Opening:
             raise outages[0]
         result.is_incomplete |= bool(outages)
 
-    async def _describe(self, request: DecidedRequest, record_id: bytes) -> Refused | None:
+    async def _describe(self, request: Asked, record_id: bytes) -> Refused | None:
         """Add a large record that has no listing to the result, or return the error."""
         try:
             released = await files.release(self._requester.session, request, self._custodians, record_id)

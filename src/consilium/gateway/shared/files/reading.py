@@ -60,7 +60,7 @@ class OpenContents:
         self._custodians = custodians
         self._lock = asyncio.Lock()
         self._data_keys: dict[bytes, bytes] = {}
-        self._decisions: dict[bytes, access.DecidedRequest] = {}
+        self._decisions: dict[bytes, access.Asked] = {}
         self._unlocked: dict[bytes, _Unlocked] = {}
         self._close_count = 0
 

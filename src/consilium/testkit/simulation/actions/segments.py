@@ -118,7 +118,7 @@ async def _check_segments(world: World, patient: str) -> None:
             )
 
 
-async def _released_points(world: World, session: Session, request: access.DecidedRequest) -> set[bytes]:
+async def _released_points(world: World, session: Session, request: access.Asked) -> set[bytes]:
     signature = (await request_key(session)).sign(
         access.release_digest(session.chain_id, request.transaction, 0)
     )

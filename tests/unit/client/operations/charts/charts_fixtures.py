@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from consilium.client.operations.charts import access
-from consilium.client.operations.charts.access import DecidedRequest, Fetched, Opened, Withheld
+from consilium.client.operations.charts.access import Asked, Fetched, Opened, Withheld
 from consilium.contracts.access.access import Decision, Verdict
 from consilium.ledger.errors import Refused
 
@@ -39,7 +39,7 @@ class Custody:
         compartments: Sequence[bytes] | None = None,
         application: bytes | None = None,
         automated: bool = False,
-    ) -> DecidedRequest:
+    ) -> Asked:
         self.askers.append((application, automated))
         named = list(record_ids or [])
         self.asked.append(len(named))
@@ -58,12 +58,12 @@ class Custody:
             valid_until=0,
         )
         decision = Decision(1, bytes(16), None, bytes(32), purpose, 0, bytes(32), [verdict])
-        return DecidedRequest(bytes(32), 1, decision, None)  # type: ignore[arg-type]
+        return Asked(bytes(32), 1, decision, None)  # type: ignore[arg-type]
 
     async def _collect(
         self,
         session: Any,
-        asked: DecidedRequest,
+        asked: Asked,
         custodian: Any,
         *,
         envelope_bytes_max: int | None,

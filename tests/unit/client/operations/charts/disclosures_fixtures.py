@@ -37,7 +37,7 @@ async def permit(care: MemoryNetwork) -> None:
     )
 
 
-async def history(care: MemoryNetwork) -> access.DecidedRequest:
+async def history(care: MemoryNetwork) -> access.Asked:
     """South is denied, then allowed, and reads; North attests."""
     imported = await care.import_notes(2)
     await access.request(care.south, "TREAT", record_ids=imported.records)

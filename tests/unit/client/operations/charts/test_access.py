@@ -18,7 +18,7 @@ from consilium.client.crypto.envelope import Context, envelope_digest
 from consilium.client.crypto.release import NO_PROOF, Release, open_release, seal_release
 from consilium.client.custody import releases
 from consilium.client.operations.charts import access
-from consilium.client.operations.charts.access import DecidedRequest
+from consilium.client.operations.charts.access import Asked
 from consilium.client.operations.consent import consent as consenting
 from consilium.client.operations.records import records as recording
 from consilium.client.operations.records.records import Imported, Payload
@@ -51,7 +51,7 @@ async def permit(care: MemoryNetwork, grantee: Session) -> bytes:
     return consent
 
 
-async def asked_for(care: MemoryNetwork, count: int = 3) -> tuple[Imported, DecidedRequest]:
+async def asked_for(care: MemoryNetwork, count: int = 3) -> tuple[Imported, Asked]:
     imported = await care.import_notes(count)
     await permit(care, care.south)
     return imported, await access.request(care.south, "TREAT", record_ids=imported.records)
@@ -64,7 +64,7 @@ class Liar:
         self,
         honest: Any,
         lie: Callable[[Release, tuple[bytes, ...]], tuple[Release, tuple[bytes, ...]]],
-        asked: DecidedRequest,
+        asked: Asked,
     ) -> None:
         self._honest = honest
         self._lie = lie
@@ -79,7 +79,7 @@ class Liar:
         return rpc.Released(seal_release(changed, self._asked.ephemeral.public), envelopes)
 
 
-async def lied_to(care: MemoryNetwork, asked: DecidedRequest, lie: Callable[..., Any]) -> str:
+async def lied_to(care: MemoryNetwork, asked: Asked, lie: Callable[..., Any]) -> str:
     with pytest.raises(Refused) as refused:
         await access.fetch(care.south, asked, Liar(care.rpc, lie, asked))  # type: ignore[arg-type]
     return code_of(refused)
@@ -267,7 +267,7 @@ async def test_a_record_outside_the_decision_is_rejected(care: MemoryNetwork) ->
     assert await lied_to(care, asked, add) == "sealing.wrong_request"
 
 
-def sign(care: MemoryNetwork, asked: DecidedRequest) -> bytes:
+def sign(care: MemoryNetwork, asked: Asked) -> bytes:
     return care.south.wallet.signing.sign(access.release_digest(care.harness.chain_id, asked.transaction, 0))
 
 
@@ -294,9 +294,7 @@ async def test_an_omitted_record_is_detected(care: MemoryNetwork, left: int) -> 
 class Holding:
     """A custodian that holds back some records, by name, and says why."""
 
-    def __init__(
-        self, honest: Any, asked: DecidedRequest, held: Sequence[bytes], *, whole: bool = False
-    ) -> None:
+    def __init__(self, honest: Any, asked: Asked, held: Sequence[bytes], *, whole: bool = False) -> None:
         self._honest, self._asked, self._held, self._whole = honest, asked, held, whole
 
     async def release(
