@@ -44,8 +44,8 @@ async def protect_dependents(
             except Refused as refusal:
                 if refusal.code == "wallet.wrong_passphrase":
                     warn(
-                        f"Earlier records of {patient.hex()} were not classified again, "
-                        "because her wallet is locked. Start the gateway."
+                        f"WARNING: earlier records of patient {patient.hex()} may have become sensitive, but are not "
+                        "protected yet, because her wallet is locked. Start the gateway."
                     )
                 else:
                     failures.append(f"{patient.hex()} ({refusal.code})")
