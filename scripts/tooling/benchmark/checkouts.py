@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import itertools
 import json
 import os
 import shutil
@@ -10,7 +11,9 @@ import statistics
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+import threading
+from collections.abc import Generator, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any, Final
 
@@ -49,10 +52,8 @@ def alternate(
         other = Path(other_folder) if other_folder else previous_checkout(Path(folder, "baseline"))
         versions = [("baseline", other), ("current", ROOT)]
         for number in range(1, round_count + 1):
-            costs = {}
-            for name, checkout in versions:
-                progress(f"round {number} of {round_count}: {name}")
-                costs[name] = run_program(checkout, program, *arguments)
+            progress(f"round {number} of {round_count}")
+            costs = run_in_turns(dict(versions), program, *arguments)
             versions.reverse()  # A machine that speeds up or slows down must not always favour one version.
             ratios = {load: cost / costs["baseline"][load] for load, cost in costs["current"].items()}
             progress(", ".join(f"{load} {ratio:.2f}" for load, ratio in ratios.items()))
@@ -66,13 +67,54 @@ def ratio_range(rounds: list[dict[str, Any]], group: str, load: str) -> str:
 
 
 def run_program(checkout: Path, program: Path, *arguments: object) -> Any:
-    """Return the figures that a program prints as its last line, with `is_compiled` checked and removed."""
+    """Return the figures of a program that runs alone."""
+    return run_in_turns({"only": checkout}, program, *arguments)["only"]
+
+
+def run_in_turns(checkouts: Mapping[str, Path], program: Path, *arguments: object) -> dict[str, Any]:
+    """Run a program with each checkout, and return the figures that it prints as its last line.
+
+    A program that prints an empty line waits for a line of input, and the next checkout continues meanwhile. Both then
+    measure each load within seconds of each other, so a change in the machine's speed affects them alike.
+    """
+    figures: dict[str, Any] = {}
+    with ExitStack() as stack:
+        runs = {
+            name: stack.enter_context(closing(_turns(checkout, program, arguments)))
+            for name, checkout in checkouts.items()
+        }
+        for name in itertools.cycle(runs):
+            if name not in figures and (last_line := next(runs[name])):
+                figures[name] = json.loads(last_line)
+                if figures[name].pop("is_compiled") != (compiled.loops is not None):
+                    raise RuntimeError(
+                        "only one version uses the compiled extension; set CONSILIUM_COMPILED=0"
+                    )
+            if len(figures) == len(runs):
+                break
+    return figures
+
+
+def _turns(checkout: Path, program: Path, arguments: Sequence[object]) -> Generator[str, None, None]:
+    """Yield an empty string whenever the program pauses, and finally its last line."""
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join((str(checkout / "src"), str(checkout)))}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
-    output = subprocess.check_output(
-        [sys.executable, "-P", program, *map(str, arguments)], env=environment, timeout=PROGRAM_TIMEOUT_S
-    )
-    figures = json.loads(output.splitlines()[-1])
-    if figures.pop("is_compiled") != (compiled.loops is not None):
-        raise RuntimeError("only one version uses the compiled extension; set CONSILIUM_COMPILED=0")
-    return figures
+    command = [sys.executable, "-P", str(program), *map(str, arguments)]
+    last_line = ""
+    with subprocess.Popen(
+        command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as process:
+        watchdog = threading.Timer(2 * PROGRAM_TIMEOUT_S, process.kill)
+        watchdog.start()
+        try:
+            for line in process.stdout or ():
+                if line.strip():
+                    last_line = line
+                else:
+                    yield ""
+                    print(file=process.stdin, flush=True)
+        finally:
+            watchdog.cancel()
+    if process.returncode or not last_line:
+        raise subprocess.CalledProcessError(process.returncode, command)
+    yield last_line

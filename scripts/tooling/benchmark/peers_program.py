@@ -8,19 +8,31 @@ from __future__ import annotations
 import asyncio
 import json
 import sys
-from typing import Any
+
+import aiohttp
 
 from consilium.ledger import compiled
-from scripts.tooling.benchmark import command, fhir_peers, peers, rounds
+from scripts.tooling.benchmark import command, fhir_load, fhir_peers, gateways, peers, rounds
 
 
 def _ignore(_text: str) -> None:
     return None
 
 
-async def _fhir_costs_ms(scale: str) -> Any:
-    options = command.parse(["peers", "--fhir", "--systems", "audited", "--scale", scale])
-    return (await fhir_peers.run(options, _ignore))["median"]["cost_ms"]["audited"]
+class _ClientInTurns(fhir_load.Client):
+    async def log_in(self) -> None:
+        """Let the other version run, because a phase is about to begin (`checkouts.run_in_turns`)."""
+        await asyncio.to_thread(input, "\n")
+        await super().log_in()
+
+
+async def _fhir_costs_ms(scale: float) -> dict[str, float]:
+    async with (
+        gateways.running([gateways.SETUPS["audited"]]) as (gateway,),
+        aiohttp.ClientSession(timeout=aiohttp.ClientTimeout()) as http,
+    ):
+        await fhir_load.run_round(fhir_load.Client(http, gateway.server), fhir_peers.OWN_WARM_UP_SCALE)
+        return fhir_peers.costs(await fhir_load.run_round(_ClientInTurns(http, gateway.server), scale))
 
 
 async def _ledger_costs(seconds: float) -> dict[str, float]:
@@ -40,5 +52,5 @@ async def _ledger_costs(seconds: float) -> dict[str, float]:
 
 if __name__ == "__main__":
     peer, size = sys.argv[1:]
-    costs = asyncio.run(_fhir_costs_ms(size) if peer == "hapi" else _ledger_costs(float(size)))
+    costs = asyncio.run(_fhir_costs_ms(float(size)) if peer == "hapi" else _ledger_costs(float(size)))
     print(json.dumps({**costs, "is_compiled": compiled.loops is not None}))
