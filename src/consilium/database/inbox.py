@@ -88,6 +88,9 @@ SETTINGS: Final = SCHEMA.table(
         until="the database is deleted",
     ),
 )
+_OF_PATIENT: Final = sa.select(ITEMS.c.value).where(
+    ITEMS.c.patient == sa.bindparam("of", type_=sa.LargeBinary)
+)
 _SETTING: Final = sa.select(SETTINGS.c.value).where(SETTINGS.c.name == sa.bindparam("of"))
 
 
@@ -348,7 +351,10 @@ def by_id(transaction: DatabaseTransaction, item_id: bytes) -> Item | None:
 
 def of_patient(transaction: DatabaseTransaction, patient: bytes) -> list[Item]:
     """Return all items of one account."""
-    return select(transaction, ITEMS.c.patient == transaction.database.patient_ref(patient))
+    values = (
+        transaction.execute(_OF_PATIENT, {"of": transaction.database.patient_ref(patient)}).scalars().all()
+    )
+    return [transaction.unpack(value, Item) for value in values]
 
 
 def select(

@@ -30,6 +30,8 @@ IN_COMMENT: Final = "see comment"
 """The flag of a result whose comment calls it critical."""
 _COMMENT_WORD: Final = re.compile(rf"(?i)\b(?:hoch|n)?(?:{comments.CRITICAL_WORDS})".encode())
 """In JSON, the letter n of an escaped line break can precede a word."""
+_COMMENT_STEMS: Final = [re.split(r"\W", word)[0].encode() for word in comments.CRITICAL_WORDS.split("|")]
+"""The first letters of those words, which a search finds many times faster than the pattern."""
 _FLAG_ELEMENT: Final = re.compile(rb'"(?:interpretation|conclusionCode)"')
 _CACHED_FLAGS_MAX: Final = 1_024
 _CACHED_FLAG_BYTES_MAX: Final = 512
@@ -82,7 +84,9 @@ def may_need_person(resource_type: str, raw: bytes, rules: ResultRules = NO_RULE
     """Return False if a record's JSON certainly needs no person. This spares an import the parsing of most results."""
     if resource_type not in RESULT_TYPES:
         return False
-    if _COMMENT_WORD.search(raw) or any(quoted_code in raw for quoted_code in rules.quoted_codes):
+    if any(map(raw.lower().__contains__, _COMMENT_STEMS)) and _COMMENT_WORD.search(raw):
+        return True
+    if any(quoted_code in raw for quoted_code in rules.quoted_codes):
         return True
     if not _FLAG_ELEMENT.search(raw):
         return False

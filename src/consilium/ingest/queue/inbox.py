@@ -129,6 +129,11 @@ class Row(NamedTuple):
     priorities: Sequence[tuple[bytes, int]] = ()
     consents: Sequence[tuple[bytes, bytes]] = ()
 
+    @property
+    def is_large(self) -> bool:
+        """Whether even an idle recorder may need more than a moment for the batch."""
+        return len(self.records) > queued_patients.SMALL_BATCH_RECORDS_MAX
+
 
 class State(NamedTuple):
     """A stored batch's status. `pending_parts` is the number of its per-patient parts that are not recorded yet."""
@@ -239,9 +244,9 @@ class Inbox:
             self._insert_references(transaction, new_rows)
             for account, consent in (consent for row in new_rows for consent in row.consents):
                 pending_restrictions.note_queued(transaction, account, [consent])
-            queued_patients.note_accepted(
-                transaction, (part for row in new_rows for part in row.priorities), now_ms
-            )
+            for is_large in {row.is_large for row in new_rows}:
+                parts = (part for row in new_rows if row.is_large == is_large for part in row.priorities)
+                queued_patients.note_accepted(transaction, parts, now_ms, is_large=is_large)
         return [states.get(row.key) for row in rows]
 
     def _insert_parts(self, transaction: DatabaseTransaction, rows: Sequence[Row]) -> None:

@@ -125,6 +125,17 @@ async def test_routine_results_wait_only_for_a_while(opened, monkeypatch, reason
         await ward.drain()
 
 
+@pytest.mark.parametrize(
+    ("priority", "due_ms"),
+    [(queued_patients.LIVE, 15_000), (queued_patients.CRITICAL, 1_500), (queued_patients.RESTRICTION, 1_500)],
+)
+async def test_a_large_batch_gives_early_notices_only_if_it_is_urgent(opened, priority, due_ms):
+    async with opened(records=False) as hospital:
+        with hospital.database.write() as transaction:
+            queued_patients.note_accepted(transaction, [(bytes(16), priority)], 0, is_large=True)
+            assert transaction.execute(queued_patients.PATIENTS.select()).one().due_ms == due_ms
+
+
 async def test_a_critical_result_gives_its_notices_as_soon_as_without_gathering(opened):
     async with opened(records=False) as hospital:
         with hospital.database.write() as transaction:

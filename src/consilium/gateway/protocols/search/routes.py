@@ -43,7 +43,7 @@ from consilium.gateway.protocols.search.query import (
     untyped_subjects,
 )
 from consilium.gateway.shared.charts.chart import Charts, OpenChart
-from consilium.gateway.shared.charts.links import link_warnings
+from consilium.gateway.shared.charts.links import has_link_records, link_warnings
 from consilium.gateway.shared.charts.locating import open_by_resource_ids
 from consilium.gateway.shared.charts.medication_states import with_medication_states
 from consilium.gateway.shared.charts.merged import as_one_chart, having_other_accounts, with_other_accounts
@@ -216,13 +216,14 @@ class _Searcher:
         needs_only_patients = query.type == "Patient" and _needs_one_type(query)
         if self._has_records and needs_only_patients:
             charts = await _unblocked_charts(request.app[GATE], requester, charts)
-        charts_per_person = [[chart] for chart in charts]
+        charts_per_person, may_have_other_accounts = [[chart] for chart in charts], True
         if self._has_records and not needs_only_patients:
             chart_source, searcher = (
                 senders.writes if senders else self._charts,
                 _searcher_of(requester, query),
             )
             joined_accounts = await having_other_accounts(request.app[GATE], requester, charts)
+            may_have_other_accounts = bool(joined_accounts)
             # A search in several charts leaves out a blocked one, and a search in only that one is refused.
             blocked_accounts = {
                 account
@@ -265,7 +266,7 @@ class _Searcher:
         )
         page = finder.restricted(page) if finder and requester.strict_search else page
         is_incomplete = any(chart.is_incomplete for chart in charts)
-        if len(charts) == 1:
+        if len(charts) == 1 and (may_have_other_accounts or has_link_records(charts[0])):
             warnings = [*warnings, *await link_warnings(request.app[GATE], requester, *charts_per_person[0])]
         return await fhir_response(
             request, bundle_of(page, base, search_url, cursor, is_incomplete=is_incomplete, warnings=warnings)

@@ -98,8 +98,9 @@ class SenderIds:
         names_to_look_up = {
             candidate_name for value_names in names_by_value.values() for candidate_name in value_names
         }
+        form = OWN_ID if all(name.form == OWN_ID for name in names_to_look_up) else None
         if not names_to_look_up or not await self._database.query_shared(
-            self._store.has_names, requester.sender
+            self._store.has_names, requester.sender, form
         ):
             return TranslatedSearch(list(query_pairs))
         read = (

@@ -10,7 +10,7 @@ from consilium.client.linking.document import VerifiedLink
 from consilium.client.linking.person import describe_unreached
 from consilium.client.operations.charts.scope import scope_of
 from consilium.client.session import Session
-from consilium.gateway.shared.charts.chart import OpenChart
+from consilium.gateway.shared.charts.chart import Entry, OpenChart
 from consilium.gateway.shared.core.requester import FhirRequester, is_foreign
 from consilium.gateway.shared.gate.gate import Gate
 from consilium.gateway.shared.gate.token_limits import may_read
@@ -23,17 +23,27 @@ _INDEX_KEY: Final = "account links"
 _PROVIDER_PREFIXES: Final = (b'{"format":"consilium-provider-link"', b'{"format":"consilium-ended-link"')
 
 
-async def active_links(session: Session, chart: OpenChart) -> list[VerifiedLink]:
-    """Return the verified links in a chart that neither account has withdrawn."""
+def _link_entries(chart: OpenChart) -> list[Entry]:
+    entries: list[Entry] | None
     if (entries := chart.index.get(_INDEX_KEY)) is None:
         entries = chart.index[_INDEX_KEY] = [
             entry
             for entry in chart
             if entry.type == LINK_TYPE and document.is_link(entry.original) and not is_foreign(chart.patient)
         ]
+    return entries
+
+
+def has_link_records(chart: OpenChart) -> bool:
+    """Return whether a chart has a record of a link, which may have ended."""
+    return bool(_link_entries(chart))
+
+
+async def active_links(session: Session, chart: OpenChart) -> list[VerifiedLink]:
+    """Return the verified links in a chart that neither account has withdrawn."""
     links = [
         await document.verified_link_in(session, entry.record, document.HEADER, entry.original)
-        for entry in entries
+        for entry in _link_entries(chart)
     ]
     return [link for link in links if link is not None and link.stands]
 

@@ -281,7 +281,11 @@ class Gate:
 
     async def _joined_limit(self, requester: FhirRequester, account: bytes) -> Limit | None:
         """Return the requester's limit for an account that has a merge, a link or a pending block."""
-        if self._ledger is None or is_foreign(account):
+        if (
+            self._ledger is None
+            or is_foreign(account)
+            or await self._ledger.is_known_open(requester, account)
+        ):
             return None
         graph = await self._ledger.people.stored_graph([account])
         if not (graph.links or graph.merged or await self._ledger.pending_blocks(requester, [account])):

@@ -154,6 +154,13 @@ class LedgerLimits:
                 limits[patient] = Limit("gateway.denied")
         return limits
 
+    async def is_known_open(self, requester: FhirRequester, patient: bytes) -> bool:
+        """Return whether `of_patients` would find no limit without a new lookup."""
+        return (
+            not await self.pending_blocks(requester, [patient])
+            and self._fresh.get((requester.cache_key, patient)) == NO_LIMIT
+        )
+
     async def pending_blocks(self, requester: FhirRequester, patients: Collection[bytes]) -> list[bytes]:
         """Return the patients who have blocked the requester here, although the ledger does not show it yet."""
         reader, purpose, time_ms = requester.session.identity, requester.purpose, self._institution.clock_ms
