@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 import sqlalchemy as sa
 
 from consilium.database import inbox
-from consilium.database.connection import DatabaseTransaction
+from consilium.database.connection import Database, DatabaseTransaction
 from consilium.database.keys import PatientRef
 from consilium.database.schema import StoreSchema, patient_column
 
@@ -105,6 +105,13 @@ def has_queued_parts(transaction: DatabaseTransaction, account: bytes) -> bool:
     """Return whether any of a patient's records wait in the queue."""
     owner = transaction.database.patient_ref(account)
     return transaction.execute(_ROWS, {"some": [owner]}).first() is not None
+
+
+def awaits_first_notices(database: Database, account: bytes) -> bool:
+    """Return whether a patient's queued parts are not urgent, and none has given its notices from the queue."""
+    with database.read() as transaction:
+        row = transaction.execute(_ROWS, {"some": [database.patient_ref(account)]}).first()
+    return row is not None and row.priority > CRITICAL and not row.handled_part
 
 
 def count_routine(transaction: DatabaseTransaction, owners: Sequence[PatientRef]) -> int:

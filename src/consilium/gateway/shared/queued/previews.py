@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from consilium.client.session import Session
+from consilium.database import queued_patients
 from consilium.gateway.shared.charts.assembly import ChartRecord, assemble_chart
 from consilium.gateway.shared.charts.chart import Entry
 from consilium.ingest.classification.institution_table import table_of
@@ -79,15 +80,21 @@ class Previews:
             CACHED_BYTES_MAX, CACHED_S, size_of=lambda cached: cached.size
         )
 
-    async def of(self, patient: bytes, *, only_patients: bool = False) -> Queued:
+    async def of(self, patient: bytes, *, only_patients: bool = False, for_notices: bool = False) -> Queued:
         """Return a patient's queued records. The result stays the same object until her queue changes.
 
-        With `only_patients`, it may lack the records of other types. Raises Refused `rpc.*` or `database.*`.
+        With `only_patients`, it may lack the records of other types. With `for_notices`, it is empty until the
+        records are urgent or late, because the recorder would otherwise compete with their preview. Each record
+        causes its own check later. Raises Refused `rpc.*` or `database.*`.
         """
         numbers = await self._database.query_grouped(pending_parts.number_range, self._database, patient)
         if numbers is None:
             for key in (patient, False), (patient, True):
                 self._cache.pop(key, None)
+            return NOTHING_QUEUED
+        if for_notices and await self._database.query_grouped(
+            queued_patients.awaits_first_notices, self._database, patient
+        ):
             return NOTHING_QUEUED
         (first_part, last_part), key = numbers, (patient, only_patients)
         cached, deadline_s = self._current(key, first_part), monotonic_s() + PREVIEW_S

@@ -309,7 +309,11 @@ class NoticeReader:
         session = self._institution
         accounts = (await self._gate.person(patient)).accounts
         # The queue is read first, so that a record is not missed while it moves to the ledger.
-        queue = NOTHING_QUEUED if self._queued is None else await self._queued.previews.of(patient)
+        queue = (
+            NOTHING_QUEUED
+            if self._queued is None
+            else await self._queued.previews.of(patient, for_notices=True)
+        )
         related = RelatedRecords(session.rpc, patient)
         await related.load(
             checks,
