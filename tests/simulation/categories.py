@@ -25,6 +25,7 @@ from consilium.client.operations.records.moved_images import ImageRenamer
 from consilium.client.operations.records.records import general_compartment
 from consilium.contracts.kernel.classes import HIV
 from consilium.database import open_database
+from consilium.database.managed_wallets import ManagedWallets, StoredWallet
 from consilium.gateway.protocols.cds import feedback
 from consilium.gateway.protocols.cds.messages import Outcome
 from consilium.gateway.shared.categories.reclassifier import Reclassifier
@@ -228,6 +229,41 @@ async def an_order_number_protects_a_laboratorys_result_in_either_sequence(regio
         if b"Reactive" in readable or b"F2002" in readable:
             leaks.append((order_numbers, result_numbers, status, is_order_first))
     assert not leaks, leaks
+
+
+async def a_result_finds_its_order_through_a_status_message_a_parent_or_its_report(region):
+    async def status_message(patient):
+        await region.send_order(patient, "P1001|")
+        await region.send_hl7(patient, b"EHR|MAIN", "ORM^O01", "ORC|SC|P1001|F2002||IP")
+        await region.send_result(patient, "|F2002")
+
+    async def reflex_test(patient, parent_numbers="P1001&EHR"):
+        request = f"OBR|1||F2002|SER^Serology^L|||{region.time()}{'|' * 18}F||||{parent_numbers}"
+        await region.send_hl7(patient, b"LIS|LAB", "ORU^R01", request, "OBX|1|ST|IB^Blot^L||Reactive||||||F")
+
+    async def parent_order(patient):
+        await region.send_order(patient, "P1001|")
+        await reflex_test(patient)
+
+    async def late_parent_report(patient):
+        await reflex_test(patient, "^F2001")
+        request = f"OBR|1||F2001|HIV1^HIV antibody^L|||{region.time()}{'|' * 18}F"
+        await region.send_hl7(patient, b"LIS|LAB", "ORU^R01", request, "OBX|1|NM|IX^Index^L||9||||||F")
+
+    async def report(patient):
+        await region.put_order(patient)
+        await region.put(
+            patient, "Observation", status="final", code={"text": "Blot"}, valueString="Reactive"
+        )
+        await region.put_report(patient, basedOn=[{"reference": f"ServiceRequest/{patient}"}])
+
+    for send in (status_message, parent_order, late_parent_report, report):
+        await region.send_result(patient := await region.patient(), "P1002|F2003", "Unrelated")
+        await send(patient)
+        await region.come_to_rest()
+        readable = await region.readable(patient)
+        assert (b"Reactive" in readable, b"Unrelated" in readable) == (False, True), send.__name__
+        assert "Reactive" in str(await region.search("North", patient, "Observation")), send.__name__
 
 
 async def an_order_from_an_earlier_release_protects_its_old_and_new_results(region):
@@ -530,6 +566,20 @@ async def the_import_command_protects_an_earlier_result_without_a_gateway(region
     await region.north.start_gateway()
 
 
+async def the_import_command_protects_an_earlier_result_although_a_wallet_stays_locked(region):
+    await region.put_result(patient := await region.patient())
+    order = region.request(patient, "North", "") | {"id": patient, "code": {"text": "HIV test"}}
+    await region.north.gateway.kill()
+    with region.database() as database:
+        wallet = StoredWallet.of(
+            region.world.wallets[patient], region.id(patient), "an operator's own passphrase"
+        )
+        ManagedWallets(database).put(wallet)
+    await inputs.import_file(region.world, region.north, patient, region.bundle_with(patient, order))
+    assert b"Reactive" not in await region.readable(patient)
+    await region.north.start_gateway()
+
+
 async def the_import_command_fails_until_an_earlier_result_is_protected(region):
     await region.put_result(patient := await region.patient())
     order = region.request(patient, "North", "") | {"id": patient, "code": {"text": "HIV test"}}
@@ -631,6 +681,7 @@ SCENARIOS = (
     every_sequence_protects_an_orders_result_and_report,
     a_corrected_order_protects_its_result_and_the_privacy_officer_is_told,
     an_order_number_protects_a_laboratorys_result_in_either_sequence,
+    a_result_finds_its_order_through_a_status_message_a_parent_or_its_report,
     an_order_from_an_earlier_release_protects_its_old_and_new_results,
     a_cancellation_does_not_reveal_the_reports_earlier_text,
     a_late_order_or_visit_protects_a_studys_images,
@@ -643,6 +694,7 @@ SCENARIOS = (
     no_copy_of_a_moved_study_names_the_wrong_patient,
     the_gateway_notices_what_the_sdk_wrote_without_a_node,
     the_import_command_protects_an_earlier_result_without_a_gateway,
+    the_import_command_protects_an_earlier_result_although_a_wallet_stays_locked,
     the_import_command_fails_until_an_earlier_result_is_protected,
     the_sdk_protects_an_earlier_result_and_study_without_a_gateway,
     hiding_a_filed_conversation_restricts_its_copy,

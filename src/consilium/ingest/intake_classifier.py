@@ -5,16 +5,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from functools import partial
 
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.formats.fhir.strict_json import parse_validated
 from consilium.ingest.classification.classifier import Author, Classified, classify
 from consilium.ingest.classification.links import (
+    ORDER_NUMBER,
     SourcedResource,
     answered_orders,
+    listed_results,
     named_classes,
-    numbered_orders,
+    own_orders_of,
     plain_reference,
     sources_of,
     targets,
@@ -69,7 +72,11 @@ class ImportClassifier:
             await self._journal.database.write_grouped(
                 self._journal.note_dependencies, patient, prepared.sources
             )
-        if any(classification.classes != (GENERAL,) for classification in prepared.classified):
+        if prepared.has_earlier_results:
+            await self._journal.database.write_grouped(self._journal.queue_reclassification, patient)
+        if prepared.assigned_numbers or any(
+            classification.classes != (GENERAL,) for classification in prepared.classified
+        ):
             classes_by_name = self.remember(bundle, patient, prepared)
             await self._journal.database.write_grouped(self._earlier_classes.note, patient, classes_by_name)
 
@@ -144,7 +151,7 @@ class ImportClassifier:
         sourced_resources = _sourced(entry for entry, _ in sensitive_entries)
         classes_by_name = named_classes(
             sourced_resources, [classes for _, classes in sensitive_entries], self.table
-        )
+        ) | dict(prepared.assigned_numbers)
         self._run_classes_by_patient.setdefault(patient, {}).update(classes_by_name)
         return classes_by_name
 
@@ -152,21 +159,32 @@ class ImportClassifier:
         """Classify a bundle's entries in the calling thread, using the categories of the patient's earlier imports."""
         sourced_resources = _sourced(bundle.entries)
         sources = self._sources(sourced_resources)
-        classes_by_reference = self._linked_classes(patient, sourced_resources, sources)
+        number_pairs = _number_pairs(bundle)
+        classes_by_reference = self._linked_classes(patient, sourced_resources, sources.union(*number_pairs))
         resources = [sourced_resource.resource for sourced_resource in sourced_resources]
         if bundle.beside is not None:
             birth_date = parse_validated(bundle.beside.raw).get("birthDate", birth_date)
-        prepared = prepare(
-            bundle,
-            self.table,
-            author,
-            classes_by_reference,
-            resources=resources,
-            obeys=True,
-            birth_date=birth_date,
+        prepare_with = partial(
+            prepare, bundle, self.table, author, resources=resources, obeys=True, birth_date=birth_date
         )
-        outside_sources = sources.difference(targets(sourced_resources, self.table)) if sources else ()
-        return replace(prepared, sources=frozenset(name for name in outside_sources if name[:1] != "#"))
+        prepared, assigned_numbers = prepare_with(classes_by_reference), {}
+        if number_pairs:
+            classes = [classification.classes for classification in prepared.classified]
+            own_classes = named_classes(sourced_resources, classes, self.table)
+            if assigned_numbers := _shared_classes(number_pairs, classes_by_reference, own_classes):
+                prepared = prepare_with(classes_by_reference | assigned_numbers)
+        outside_sources = sources.difference(targets(sourced_resources, self.table)) if sources else set()
+        return replace(
+            prepared,
+            sources=frozenset(name for name in outside_sources if name[:1] != "#"),
+            assigned_numbers=assigned_numbers,
+            has_earlier_results=any(
+                classification.classes != (GENERAL,)
+                and own_orders_of(resource)
+                and not outside_sources.isdisjoint(listed_results(resource))
+                for resource, classification in zip(resources, prepared.classified, strict=True)
+            ),
+        )
 
     def classify_stored(
         self, bundle: Bundle, patient: bytes, author: Author, birth_date: str, screens_letters: bool
@@ -189,13 +207,39 @@ class ImportClassifier:
         self, patient: bytes, resources: list[SourcedResource], sources: set[str]
     ) -> dict[str, tuple[int, ...]]:
         references = sources.union(
-            *(answered_orders(resource) + numbered_orders(resource) for _, resource in resources)
+            *(answered_orders(resource) + own_orders_of(resource) for _, resource in resources)
         )
         run_classes = self._run_classes_by_patient.get(patient, {})
         return run_classes | {
             name: tuple(sorted({*classes, *run_classes.get(name, ())}))
             for name, classes in self._earlier_classes.by_reference(patient, references).items()
         }
+
+
+def _number_pairs(bundle: Bundle) -> set[tuple[str, ...]]:
+    """Return the names of both numbers of each order whose status message states two."""
+    return {
+        tuple(f"{ORDER_NUMBER}|{number}" for number in change.numbers)
+        for entry in bundle.entries
+        for change in (entry.version.statuses if entry.version else ())
+        if change.numbers
+    }
+
+
+def _shared_classes(
+    number_pairs: Iterable[tuple[str, ...]], *known_classes: Mapping[str, tuple[int, ...]]
+) -> dict[str, tuple[int, ...]]:
+    """Give each of an order's numbers the sensitive categories of the other."""
+    classes_by_name: dict[str, tuple[int, ...]] = {}
+    for names in number_pairs:
+        codes = {
+            code
+            for known in (*known_classes, classes_by_name)
+            for name in names
+            for code in known.get(name, ())
+        }
+        classes_by_name |= dict.fromkeys(names if codes else (), tuple(sorted(codes)))
+    return classes_by_name
 
 
 def _sourced(entries: Iterable[Entry]) -> list[SourcedResource]:

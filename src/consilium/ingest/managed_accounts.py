@@ -77,6 +77,12 @@ class ManagedAccounts:
             )
         return cls(store, folder, passphrase if is_private else None)
 
+    def only(self, account: bytes) -> ManagedAccounts:
+        """Return one of these accounts, with the same passphrase."""
+        return ManagedAccounts(
+            self._store, self._folder, self._passphrase, account, reads_folder=self._reads_folder
+        )
+
     def patient(self, key: PatientKey) -> Wallet:
         """Return the patient's wallet, and create it first if they have none."""
         stored_wallet, stored_and_open = self._find(key), self._open_wallets.pop(key, None)

@@ -50,6 +50,10 @@ class Prepared:
     classified: tuple[Classified, ...]
     sources: frozenset[str] = frozenset()
     """The names outside the bundle from which its entries inherit categories."""
+    assigned_numbers: Mapping[str, tuple[int, ...]] = dataclasses.field(default_factory=dict)
+    """The categories of the order numbers that status messages have given to sensitive orders, by name."""
+    has_earlier_results: bool = False
+    """Whether a sensitive report with an order lists results outside the bundle, which may inherit from that order."""
 
 
 def prepare(

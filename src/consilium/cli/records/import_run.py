@@ -183,10 +183,7 @@ class ImportRun:
             await self._require_employer(session)
             planned_files = await self._plan(connection.intake(False))
             if self._imported_before is not None:
-                raise (
-                    await protect_dependents(self._importer, self._patients, self._report.note)
-                    or self._imported_before
-                )
+                raise (await protect_dependents(self._importer, self._patients) or self._imported_before)
             patients = bulk.by_patient(planned_files)
             await self._require_quota(session, patients)
             if self._review is not None:
@@ -194,9 +191,7 @@ class ImportRun:
             try:
                 with progress(self._report, "importing", "resources", _count_resources(patients)) as advance:
                     await self._import_all(connection, patients, advance)
-                self._protection_error = await protect_dependents(
-                    self._importer, self._patients, self._report.note
-                )
+                self._protection_error = await protect_dependents(self._importer, self._patients)
                 if self._failed or self._unclear_matches:
                     error = self._failure(len(planned_files)) if self._failed else self._held_error()
                     if self._protection_error is None:

@@ -7,12 +7,13 @@ gateway, so the command does the work of the job `categories.charts` for the cha
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from functools import partial
 from typing import Final
 
 from consilium.cli.records.import_workers import Importer
 from consilium.client.session import Session
+from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching import dependencies
 from consilium.ingest.reclassification.with_journal import protect_queued
 from consilium.ledger.errors import Refused
@@ -20,13 +21,8 @@ from consilium.ledger.errors import Refused
 CHARTS_NAMED_MAX: Final = 10
 
 
-async def protect_dependents(
-    importer: Importer, patients: Collection[bytes], warn: Callable[[str], None]
-) -> Refused | None:
-    """Classify those of the charts again that are queued. If some fail, they stay queued, and the error is returned.
-
-    A wallet that stays locked only causes a warning, because released imports succeed without that wallet.
-    """
+async def protect_dependents(importer: Importer, patients: Collection[bytes]) -> Refused | None:
+    """Classify those of the charts again that are queued. If some fail, they stay queued, and the error is returned."""
     journal, database = importer.journal, importer.journal.database
     if not (queued_patients := await database.run(dependencies.queued_among, database, patients)):
         return None
@@ -37,18 +33,13 @@ async def protect_dependents(
     async with importer.node.connect() as (rpc, genesis):
         session = Session(rpc, genesis, importer.institution)
         contents = content_store(session, database, database.folder)
-        reclassifier = await asyncio.to_thread(Reclassifier, session, journal, contents)
+        unlocked = importer.accounts if isinstance(importer.accounts, ManagedAccounts) else None
+        reclassifier = await asyncio.to_thread(Reclassifier, session, journal, contents, unlocked)
         for patient in queued_patients:
             try:
                 await protect_queued(session, journal, patient, partial(reclassifier.reclassify, patient))
             except Refused as refusal:
-                if refusal.code == "wallet.wrong_passphrase":
-                    warn(
-                        f"WARNING: earlier records of patient {patient.hex()} may have become sensitive, but are not "
-                        "protected yet, because her wallet is locked. Start the gateway."
-                    )
-                else:
-                    failures.append(f"{patient.hex()} ({refusal.code})")
+                failures.append(f"{patient.hex()} ({refusal.code})")
     if not failures:
         return None
     return Refused(

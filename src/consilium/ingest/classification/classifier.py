@@ -51,8 +51,10 @@ from consilium.ingest.classification.links import (
     is_cancellation,
     is_document,
     link_elements,
+    listed_results,
     names_of,
-    numbered_orders,
+    orders_for_result,
+    own_orders_of,
     plain_reference,
     sources_of,
     targets,
@@ -474,9 +476,7 @@ def _with_listed_results(
     """Return the positions of a resource and of the results that it lists, directly or through a panel."""
     indexes, unvisited = {index}, [index]
     while unvisited:
-        resource = resources[unvisited.pop()].resource
-        links = (*parts(resource.get("result")), *parts(resource.get("hasMember")))
-        references = (plain_reference(str(link.get("reference"))) for link in links)
+        references = listed_results(resources[unvisited.pop()].resource)
         listed_indexes = {index_by_reference.get(reference, index) for reference in references} - indexes
         indexes |= listed_indexes
         unvisited += listed_indexes
@@ -489,7 +489,7 @@ def _follow_links(
     table: Table,
     classes_by_reference: Mapping[str, tuple[int, ...]],
 ) -> None:
-    """Propagate categories along links until nothing changes. A report's results share its links by order number."""
+    """Propagate categories along links until nothing changes. A report's results share its links to orders."""
     index_by_reference = targets(resources, table)
     order_indexes: dict[str, list[int]] = {}  # Several orders can share a number.
     for index, sourced_resource in enumerate(resources):
@@ -497,9 +497,12 @@ def _follow_links(
             for name in names_of(sourced_resource, table):
                 if name.startswith(ORDER_NUMBER):
                     order_indexes.setdefault(name, []).append(index)
-        if order_names := tuple(numbered_orders(sourced_resource.resource)):
+        if order_names := own_orders_of(sourced_resource.resource):
             for answer_index in _with_listed_results(index, resources, index_by_reference):
-                evidence_list[answer_index].links += order_names
+                has_own_order = bool(resources[answer_index].resource.get("basedOn"))
+                evidence_list[answer_index].links += tuple(
+                    orders_for_result(order_names, has_own_order=has_own_order)
+                )
     earlier_classes = {
         plain_reference(reference): classes for reference, classes in classes_by_reference.items()
     }

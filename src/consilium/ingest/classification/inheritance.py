@@ -20,8 +20,10 @@ from consilium.ingest.classification.links import (
     ORDER_NUMBER,
     SourcedResource,
     answered_orders,
+    listed_results,
     names_of,
-    numbered_orders,
+    orders_for_result,
+    own_orders_of,
     plain_reference,
     sources_of,
 )
@@ -38,10 +40,11 @@ class StoredRecord:
         names: The names by which other records refer to it.
         sources: The names from which it inherits.
         orders: The names of other members' orders that it may answer.
-        own_orders: The names of the institution's orders whose numbers it states.
+        own_orders: The names of the institution's orders that it answers.
         members: The results that it lists, which inherit only from those two kinds of order.
         labelled: The categories that its own security labels give it.
         is_narrative: Whether it is a letter, which also inherits from the visit in its HL7 v2 message.
+        has_own_order: Whether it names an order itself, and not only through its report.
         gained: The categories that it lacks, and must get.
     """
 
@@ -54,6 +57,7 @@ class StoredRecord:
     members: Sequence[str] = ()
     labelled: frozenset[int] = frozenset()
     is_narrative: bool = False
+    has_own_order: bool = False
     gained: set[int] = field(default_factory=set)
 
     def describe(self, sourced_resource: SourcedResource, table: Table) -> None:
@@ -66,8 +70,8 @@ class StoredRecord:
             self.sources += _references(resource, "derivedFrom")
             return
         self.sources += sources_of(resource, table)
-        self.own_orders = numbered_orders(resource)
-        self.orders, self.members = answered_orders(resource), _references(resource, "result", "hasMember")
+        self.own_orders, self.has_own_order = own_orders_of(resource), bool(resource.get("basedOn"))
+        self.orders, self.members = answered_orders(resource), listed_results(resource)
 
     def gain(self, categories: Collection[int]) -> bool:
         """Give the record some categories, and return whether any was new."""
@@ -102,7 +106,7 @@ def inherit(records: Sequence[StoredRecord], noted_categories: Mapping[str, Coll
     own_orders: defaultdict[StoredRecord, list[str]] = defaultdict(list)
     for record in records:
         for answer in with_listed_results(record) if record.own_orders else ():
-            own_orders[answer] += record.own_orders
+            own_orders[answer] += orders_for_result(record.own_orders, has_own_order=answer.has_own_order)
     dependents: defaultdict[StoredRecord, list[StoredRecord]] = defaultdict(list)
     for record in records:
         for name in (*record.sources, *own_orders.get(record, ())):
@@ -137,6 +141,6 @@ def _shared_bundles(record: StoredRecord, other: StoredRecord) -> set[bytes]:
     return record.is_sensitive_by_bundle.keys() & other.is_sensitive_by_bundle.keys()
 
 
-def _references(resource: Mapping[str, Any], *elements: str) -> list[str]:
-    links = (link for element in elements for link in parts(resource.get(element)))
+def _references(resource: Mapping[str, Any], element: str) -> list[str]:
+    links = parts(resource.get(element))
     return [plain_reference(text(link.get("reference"))) for link in links if "reference" in link]

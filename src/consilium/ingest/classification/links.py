@@ -28,6 +28,10 @@ ORDER_NUMBER: Final = "order-number"
 """The prefix of the name by which an image or a result refers to its order. It omits the number's issuer, which
 DICOM and HL7 v2 rarely state, and which two systems may spell differently.
 """
+PARENT_NUMBER: Final = "parent-number"
+"""The prefix of the name by which a reflex test refers to the report that caused it. Other reports with the same number
+inherit nothing from that report, because a laboratory may give one number to all tests of a sample.
+"""
 _ORDER_NUMBER_TYPES: Final = frozenset({"PLAC", "FILL", "ACSN"})
 RECEIVED_ORDER: Final = "received-order"
 """The prefix of the names under which the categories of another member's referral or order are remembered."""
@@ -83,6 +87,8 @@ def sources_of(resource: Mapping[str, Any], table: Table) -> list[str]:
     """Return the names from which a resource inherits categories: its links, and a stored study's order and visit."""
     resource_type = resource.get("resourceType")
     names = [] if resource_type == "AllergyIntolerance" else list(links_of(resource, table))
+    if resource_type == "DiagnosticReport":
+        names += [f"{PARENT_NUMBER}|{number}" for number in _parent_numbers(resource)]
     if resource_type == "ImagingStudy" and batches_of(resource):
         names.append(f"{ORDER_NUMBER}|urn:oid:{uid_of(resource)}")
         names += [
@@ -131,6 +137,8 @@ def names_of(sourced_resource: SourcedResource, table: Table) -> list[str]:
     if resource_type in ("Encounter", "ServiceRequest"):
         prefix = VISIT_NUMBER if resource_type == "Encounter" else ORDER_NUMBER
         names += [f"{prefix}|{number.get('value')}" for number in parts(resource.get("identifier"))]
+    if resource_type == "DiagnosticReport":
+        names += [f"{PARENT_NUMBER}|{number}" for number in _order_numbers([resource])]
     if resource_type == "ServiceRequest":
         studies = (
             link for link in parts(resource.get("supportingInfo")) if link.get("type") == "ImagingStudy"
@@ -169,24 +177,62 @@ def answered_orders(resource: Mapping[str, Any]) -> list[str]:
     return order_names((text(link.get("reference")) for link in links), order_numbers)
 
 
-def numbered_orders(resource: Mapping[str, Any]) -> list[str]:
-    """Return the names of the institution's own orders whose placer, filler or accession number a resource states.
+def own_orders_of(resource: Mapping[str, Any]) -> list[str]:
+    """Return the names of the institution's own orders from which a resource and the results that it lists inherit.
 
-    Only a report has its order's numbers as its own identifiers. Other resources state them in their links.
+    Those are the orders whose placer, filler or accession number it states, and a report's orders and parent. Only a
+    report has its order's numbers as its own identifiers. Other resources state them in their links.
     """
     resource_type = resource.get("resourceType")
     if resource_type not in _ANSWER_TYPES:
         return []
-    elements: list[Mapping[str, Any]] = [*orders.order_links(resource)]
-    if resource_type == "DiagnosticReport":
-        elements += [resource, *parts(resource.get("imagingStudy"))]
+    links = orders.order_links(resource)
+    if resource_type != "DiagnosticReport":
+        parents = (
+            link for link in parts(resource.get("supportingInfo")) if link.get("type") == "ServiceRequest"
+        )
+        return [f"{ORDER_NUMBER}|{number}" for number in _order_numbers([*links, *parents])]
+    numbers = _order_numbers([*links, resource, *parts(resource.get("imagingStudy"))])
+    parent_numbers = _parent_numbers(resource)
+    references = (plain_reference(text(link.get("reference"))) for link in links)
     return [
-        f"{ORDER_NUMBER}|{number['value']}"
+        *(f"{ORDER_NUMBER}|{number}" for number in (*numbers, *parent_numbers)),
+        *(f"{PARENT_NUMBER}|{number}" for number in parent_numbers),
+        *(reference for reference in references if reference and not reference.startswith("#")),
+        *(name for link in links for name in _identifiers(link.get("identifier"))),
+    ]
+
+
+def orders_for_result(report_orders: Sequence[str], *, has_own_order: bool) -> Sequence[str]:
+    """Return those of a report's orders that a listed result shares. A report can answer several orders at once."""
+    numbers = [name for name in report_orders if name.startswith((ORDER_NUMBER, PARENT_NUMBER))]
+    return numbers if has_own_order else report_orders
+
+
+def listed_results(resource: Mapping[str, Any]) -> list[str]:
+    """Return the names of the results that a report or a panel lists."""
+    links = (*parts(resource.get("result")), *parts(resource.get("hasMember")))
+    return [plain_reference(text(link["reference"])) for link in links if "reference" in link]
+
+
+def _order_numbers(elements: Iterable[Mapping[str, Any]]) -> list[str]:
+    return [
+        str(number["value"])
         for element in elements
         for number in parts(element.get("identifier"))
         if number.get("value")
         and (not number.get("system") or code(number.get("type")) & _ORDER_NUMBER_TYPES)
     ]
+
+
+def _parent_numbers(report: Mapping[str, Any]) -> list[str]:
+    """Return the numbers of the orders on which the order that a report contains is based."""
+    return _order_numbers(
+        link
+        for order in parts(report.get("contained"))
+        if order.get("resourceType") == "ServiceRequest"
+        for link in parts(order.get("basedOn"))
+    )
 
 
 def _add_references(

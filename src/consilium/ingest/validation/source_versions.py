@@ -9,12 +9,13 @@ from consilium.ingest.validation.statements import Statement
 
 class StatusChange(NamedTuple):
     """A new status for the order with this `group`, as a code of MedicationRequest, or SUPERSEDED for a document.
-    `number` is the order's number.
+    `number` is the order's number. `numbers` has the placer's and the filler's, if the message states both.
     """
 
     group: str
     status: str
     number: str
+    numbers: tuple[str, ...] = ()
 
 
 SUPERSEDED: Final = "superseded"

@@ -16,6 +16,9 @@ def order(test_name):
     return {"resourceType": "ServiceRequest", "identifier": [BARE_NUMBER], "code": {"text": test_name}}
 
 
+HIV_REPORT = order("HIV antibody") | {"resourceType": "DiagnosticReport", "result": [{"display": "Index"}]}
+
+
 def report_with_results(number):
     return [
         {
@@ -85,3 +88,36 @@ def test_other_resources_state_an_order_number_only_in_a_link(arrive):
         {"resourceType": "Appointment", "identifier": [PLACER_NUMBER]},
     ]
     assert arrive([order("HIV antibody")], answers) == [(HIV,), (GENERAL,), (GENERAL,)]
+
+
+@pytest.mark.parametrize(
+    "parent",
+    [order("HIV antibody"), HIV_REPORT],
+    ids=["order", "report"],
+)
+def test_a_reflex_test_inherits_from_its_parent(arrive, parent):
+    answers = report_with_results({"value": "P2"})
+    answers[0]["contained"] = [{"resourceType": "ServiceRequest", "basedOn": [{"identifier": BARE_NUMBER}]}]
+    assert arrive([parent], answers) == [(HIV,)] * 3
+
+
+def test_a_child_order_inherits_from_its_parent(arrive):
+    parent_link = {"type": "ServiceRequest", "identifier": PLACER_NUMBER}
+    child = {
+        "resourceType": "ServiceRequest",
+        "code": {"text": "Immunoblot"},
+        "supportingInfo": [parent_link],
+    }
+    assert arrive([order("HIV antibody")], [child]) == [(HIV,)]
+
+
+def test_a_report_does_not_inherit_from_another_report_with_its_number(arrive):
+    assert arrive([HIV_REPORT], report_with_results(BARE_NUMBER)) == [(GENERAL,)] * 3
+
+
+@pytest.mark.parametrize(("own_orders", "category"), [([], HIV), (["ServiceRequest/other"], GENERAL)])
+def test_a_result_without_an_order_inherits_from_its_reports_order(arrive, own_orders, category):
+    answers = report_with_results({"value": "P2"})
+    answers[0]["basedOn"] = [{"reference": "ServiceRequest/hiv"}]
+    answers[2]["basedOn"] = [{"reference": reference} for reference in own_orders]
+    assert arrive([order("HIV antibody") | {"id": "hiv"}], answers) == [(HIV,), (HIV,), (category,)]

@@ -11,21 +11,34 @@ from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.shared.files.earlier_moves import rename_moved_images
 from consilium.gateway.shared.files.storing import ContentStore
 from consilium.ingest.classification.institution_table import table_of
-from consilium.ingest.intake import Intake
+from consilium.ingest.intake import ExternalAccount, Intake
+from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.queue.import_leases import import_lease
 from consilium.ingest.reclassification.with_journal import reclassify
+from consilium.ingest.validation.patient_identifiers import PatientKey
+from consilium.ledger.errors import Refused
 
 
 class Reclassifier:
-    """Writes as the institution of `session`. The constructor blocks."""
+    """Writes as the institution of `session`. The constructor blocks.
 
-    def __init__(self, session: Session, journal: IntakeJournal, contents: ContentStore) -> None:
+    `unlocked` are an import's accounts, whose private passphrase may open wallets that the gateway cannot.
+    """
+
+    def __init__(
+        self,
+        session: Session,
+        journal: IntakeJournal,
+        contents: ContentStore,
+        unlocked: ManagedAccounts | None = None,
+    ) -> None:
         database, config = journal.database, journal.database.config
         self._session = session
         self._journal = journal
         self._contents = contents
+        self._unlocked = unlocked
         self._table = table_of(config)
         self._accounts = Accounts(
             None if config is None else wallet_folder.folder_of(config), ManagedWallets(database), journal
@@ -48,8 +61,23 @@ class Reclassifier:
             session.rpc,
             session.genesis,
             session.wallet,
-            await database.query(self._accounts.wallet_source, patient),
+            await database.query(self._wallet_source, patient),
             self._journal,
             table=self._table,
             lease=partial(import_lease, database),
         )
+
+    def _wallet_source(self, patient: bytes) -> ManagedAccounts | ExternalAccount:
+        """Return a patient's managed wallet. If it stays locked, her records are delivered as a laboratory's are."""
+        source = self._accounts.wallet_source(patient)
+        if isinstance(source, ExternalAccount):
+            return source
+        for accounts in (source, *([self._unlocked.only(patient)] if self._unlocked else [])):
+            try:
+                accounts.patient(PatientKey(patient.hex()))
+            except Refused as refusal:
+                if refusal.code != "wallet.wrong_passphrase":
+                    raise
+            else:
+                return accounts
+        return ExternalAccount(patient)

@@ -48,6 +48,13 @@ def new_status(order: Order) -> str | None:
     return None if status == "unknown" else status
 
 
+def both_numbers(order: Order) -> tuple[str, ...]:
+    """Return an order's different numbers, if it has several. A status message often assigns the filler's."""
+    segments = filter(None, (order.common, order.request))
+    numbers = {segment.peek(field) for segment in segments for field in (2, 3)} - {""}
+    return tuple(sorted(numbers)) if len(numbers) > 1 else ()
+
+
 def report_rest(order: Order) -> None:
     """Report a status change's segments as unconverted. A reason, a comment or a confidentiality code needs review."""
     for segment in filter(

@@ -54,7 +54,10 @@ def message_version(message: ParsedMessage) -> SourceVersion:
     groups = tuple(_group(message, topic) for topic in topics)
     statuses = tuple(
         StatusChange(
-            _group(message, identity.request(message.header, order)), status, identity.order_number(order)
+            _group(message, identity.request(message.header, order)),
+            status,
+            identity.order_number(order),
+            status_changes.both_numbers(order),
         )
         for order, status in status_changes.of_message(message)
     )

@@ -63,6 +63,21 @@ def order_numbers(order: Order) -> list[Json]:
     return list({str(number): number for number in identifiers if number}.values())
 
 
+def parent_orders(order: Order) -> list[Json]:
+    """Refer to the order that caused this one, such as a reflex test's screening test, by its numbers."""
+    numbers = {
+        (identifier_type, segment.text(field, component, part=1)): None
+        for segment, field in ((order.request, 29), (order.common, 8))
+        if segment is not None
+        for component, identifier_type in ((1, "PLAC"), (2, "FILL"))
+        if segment.peek(field, component, part=1)
+    }
+    return [
+        {"type": "ServiceRequest", "identifier": {"type": coded("v2-0203", identifier_type), "value": number}}
+        for identifier_type, number in numbers
+    ]
+
+
 def study_references(order: Order, obr: Segment) -> list[Json]:
     """Refer to an order's images by their accession number and study UID, which IHE puts in OBR-18, IPC and ZDS."""
     controls = [segment for segment in order.others if segment.name in _STUDY_UID_FIELDS]
@@ -119,6 +134,7 @@ def service_request(order: Order, obr: Segment) -> Json | None:
         authoredOn=authored(orc),
         requester=first_person(orc, 12) or first_person(obr, 16),
         reasonCode=[*each(concept, obr, 31), *each(concept, orc, 16)],
-        supportingInfo=study_references(order, obr),
+        # With `basedOn`, cancelling a child order would count as the answer to its parent.
+        supportingInfo=[*study_references(order, obr), *parent_orders(order)],
         note=present(without_empty(text=joined(remarks)), *notes_of(orc, obr)),
     )

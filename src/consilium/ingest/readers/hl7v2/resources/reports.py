@@ -18,7 +18,7 @@ from consilium.ingest.readers.hl7v2.resources.observations import (
     interpretations,
     status_of,
 )
-from consilium.ingest.readers.hl7v2.resources.orders import order_numbers, study_references
+from consilium.ingest.readers.hl7v2.resources.orders import order_numbers, parent_orders, study_references
 from consilium.ingest.readers.hl7v2.resources.values import NARRATIVE, as_text, kind_of
 from consilium.ingest.readers.hl7v2.syntax.datatypes import (
     UNKNOWN,
@@ -122,17 +122,19 @@ def report(
 
 
 def order_details(order: Order, obr: Segment, comments: Sequence[Json]) -> Json | None:
-    """Return the ServiceRequest to contain in a report, if there is clinical information or a reason for it.
+    """Return the ServiceRequest to contain in a report, if it has clinical information, a reason or a parent.
 
     `comments` are the message's comments about the patient.
     """
     reasons, information = each(concept, obr, 31), joined(each(wording, obr, 13, 12, 39))
-    if not (reasons or information or comments):
+    parents = parent_orders(order)
+    if not (reasons or information or comments or parents):
         return None
     return without_empty(
         resourceType="ServiceRequest",
         id="order",
         identifier=order_numbers(order),
+        basedOn=parents,
         status="unknown",
         intent="order",
         reasonCode=reasons,
