@@ -21,6 +21,7 @@ from consilium.client.operations.consent import sharing
 from consilium.client.operations.records.records import general_compartment
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import treatment
+from consilium.contracts.people import choices
 from consilium.contracts.records.records import RECORDS
 from consilium.database import open_database, referrals
 from consilium.database.exchange import matches, registrations, schema
@@ -127,10 +128,10 @@ class Region:
 
     async def decisions(self, patient, hospitals):
         session = self.member(NORTH).session
-        choices = [
+        own_choices = [
             await sharing.choice_of(session, self.account(hospital, patient)) for hospital in hospitals
         ]
-        return [choice and choice.decision for choice in choices]
+        return [choice and choice.decision for choice in own_choices]
 
     async def allergies(self, hospital, patient):
         return await self.allergies_in(hospital, self.account(hospital, patient).hex())
@@ -823,6 +824,64 @@ async def merged_accounts_wait_for_a_reviewer_if_they_differ_or_the_reader_is_co
         assert region.transact(NORTH, matches.find, *reversed(accounts)).is_private == (patient is gwen)
 
 
+async def merged_accounts_join_a_link_whose_accounts_share_no_search_key(region):
+    kira, duplicate = Patient("Kira", "Halloran", "19660704"), Patient("Kira", "Dunmore", "19660704", "")
+    await region.admit(duplicate, North="Penicillin")
+    await region.admit(kira, North="Latex", South="")
+    account = region.account(SOUTH, kira)
+    region.transact(SOUTH, registrations.index, region.transact(SOUTH, registrations.find, account), [])
+    await region.merge(NORTH, kira, duplicate)
+    assert await region.allergies(SOUTH, kira) == ["Latex", "Penicillin"]
+
+
+async def merged_accounts_with_different_links_warn_until_a_reviewer_joins_them(region):
+    lena, duplicate = Patient("Lena", "Fairweather", "19710918"), Patient("Lena", "Sandoval", "19710918")
+    await region.admit(duplicate, North="Penicillin", South="")
+    await region.admit(lena, North="Latex", South="")
+    assert [region.states(SOUTH, patient) for patient in (lena, duplicate)] == [["linked"]] * 2
+    number = await region.merge(NORTH, lena, duplicate)
+    pairs = ((lena, duplicate), (duplicate, lena))
+    for patient, _ in pairs:
+        assert await region.doubtful_providers(SOUTH, patient) == [NORTH]
+    for patient, other in pairs:
+        accounts = region.account(SOUTH, patient), region.account(NORTH, other)
+        region.transact(SOUTH, matches.review, *accounts, "Rosa", is_same_person=True)
+    await region.wait(15)
+    for patient, _ in pairs:
+        assert await region.allergies(SOUTH, patient) == ["Latex", "Penicillin"]
+        assert await region.doubtful_providers(SOUTH, patient) == []
+    await region.member(NORTH).command("merges", "undo", str(number), "--reason", "They differ")
+    await region.wait(15)
+    assert [await region.allergies(SOUTH, patient) for patient, _ in pairs] == [["Latex"], ["Penicillin"]]
+
+
+async def merged_accounts_leave_no_review_when_the_merge_is_undone(region):
+    mona, stranger = Patient("Mona", "Kirkbride", "19490226"), Patient("Nora", "Villanueva", "19831105")
+    await region.admit(stranger, North="Penicillin")
+    await region.admit(mona, North="", South="")
+    number = await region.merge(NORTH, mona, stranger)
+    assert region.states(SOUTH, mona) == ["doubtful", "linked"]
+    await region.member(NORTH).command("merges", "undo", str(number), "--reason", "They differ")
+    await region.wait(15)
+    assert region.states(SOUTH, mona) == ["linked"]
+    assert await region.doubtful_providers(SOUTH, mona) == []
+    await region.merge(NORTH, mona, stranger)
+    assert await region.doubtful_providers(SOUTH, mona) == [NORTH]
+
+
+async def merged_accounts_get_no_answer_about_an_account_that_the_hospital_no_longer_holds(region):
+    olga, duplicate = Patient("Olga", "Strandberg", "19551201"), Patient("Olga", "Mbeki", "19551201", "")
+    await region.admit(duplicate, North="Penicillin")
+    await region.admit(olga, North="", South="")
+    account, holder_of = region.account(SOUTH, olga), choices.holder_of
+    east_id = region.member(EAST).session.identity
+    with patch.object(
+        choices, "holder_of", lambda state, held: east_id if held == account else holder_of(state, held)
+    ):
+        await region.merge(NORTH, olga, duplicate)
+    assert region.states(SOUTH, olga) == ["linked"]
+
+
 SCENARIOS = {
     "opt-in": (
         an_admission_into_another_hospitals_account_is_confirmed_once_she_has_agreed,
@@ -861,6 +920,10 @@ SCENARIOS = {
         a_merge_does_not_overrule_a_reviewer_of_another_merged_account,
         merged_accounts_at_both_hospitals_form_one_chart,
         merged_accounts_wait_for_a_reviewer_if_they_differ_or_the_reader_is_confidential,
+        merged_accounts_join_a_link_whose_accounts_share_no_search_key,
+        merged_accounts_with_different_links_warn_until_a_reviewer_joins_them,
+        merged_accounts_leave_no_review_when_the_merge_is_undone,
+        merged_accounts_get_no_answer_about_an_account_that_the_hospital_no_longer_holds,
         a_treatment_is_renewed_during_a_stay_and_ends_after_it,
     ),
 }

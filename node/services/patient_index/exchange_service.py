@@ -137,6 +137,8 @@ class ExchangeService:
                 links.complete(request)
             case messages.EndLink():
                 links.end(request)
+            case messages.WithdrawJoin():
+                links.withdraw_join(request)
             case messages.SearchAgain():
                 self._budgets.spend(transaction, member, "reviews", now_ms)
                 links.search_again(request)

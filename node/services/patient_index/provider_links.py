@@ -66,6 +66,18 @@ class LinkRequests:
         elif request.is_wrong:
             matches.save(self.transaction, replace(match, state="rejected", record=b"", end=b""))
 
+    def withdraw_join(self, request: messages.WithdrawJoin) -> None:
+        """Delete a pair that waits because of a merge at the other provider. An ended link keeps its review."""
+        match = matches.find(self.transaction, request.account, request.other)
+        if (
+            match is not None
+            and match.member == self.member
+            and match.state in ("doubtful", "certain")
+            and not (match.is_refusal or match.needs_review)
+        ):
+            matches.delete(self.transaction, match)
+            work.request(self.transaction, match.account)
+
     def search_again(self, request: messages.SearchAgain) -> None:
         """Queue a search, if this institution knows of a possible match at the member.
 
@@ -73,6 +85,7 @@ class LinkRequests:
         """
         registration = registrations.find(self.transaction, request.account)
         known_members = {match.member for match in matches.of_account(self.transaction, request.account)}
+        known_members |= {join.member for join in (registration.joins.values() if registration else ())}
         result = registration and registration.results.get(self.member)
         if self.member in known_members or (result and result.grade != "none"):
             registrations.search_again(self.transaction, request.account, self.now_ms)

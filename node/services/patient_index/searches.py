@@ -43,10 +43,13 @@ class Searcher:
 
     def answer(self, request: Search) -> bytes:
         """Grade a search, log it for the patients whom it concerns, and return the encrypted answer."""
-        candidates = registrations.with_locators(
-            self.transaction, [locator.id for locator in request.locators]
-        )
+        link, candidates = self._link_to_join(request), []
+        if request.linked_pair is None:
+            locator_ids = [locator.id for locator in request.locators]
+            candidates = registrations.with_locators(self.transaction, locator_ids)
         tags = [tag for candidate in candidates for tag in candidate.tags]
+        if link is not None:
+            tags.append(queries.link_tag(link.link))
         if (
             opened := queries.open_query(self.wallet.identity, tags, request.locators, request.query)
         ) is None:
@@ -55,11 +58,18 @@ class Searcher:
         is_askers = choices.holder_of(self.state, query.account) == self.member != self.wallet.identity
         if not is_askers:
             return queries.encrypt_answer(key, NO_MATCH)
-        if query.merged_with is not None:
-            return queries.encrypt_answer(key, self._extend_link(query, query.merged_with))
+        if link is not None:
+            return queries.encrypt_answer(key, self._extend_link(query, link))
         return queries.encrypt_answer(key, self._grade(query, candidates))
 
-    def _extend_link(self, query: Query, linked_account: bytes) -> Answer:
+    def _link_to_join(self, request: Search) -> Match | None:
+        """Return the link that a search names, if it is the asker's and the institution still holds its own account."""
+        link = matches.find(self.transaction, *request.linked_pair) if request.linked_pair else None
+        if link is None or (link.state, link.member) != ("linked", self.member):
+            return None
+        return link if self._holds(link.account) else None
+
+    def _extend_link(self, query: Query, link: Match) -> Answer:
         """Offer a link to an account that the asker has merged with a linked one, or else ask for a review.
 
         The asker already knows of this patient. If her care here is confidential, a reviewer must still agree, because
@@ -67,13 +77,7 @@ class Searcher:
         disclosed, because she may have blocked the asker since.
         """
         transaction = self.transaction
-        links = [
-            match
-            for match in matches.of_other(transaction, linked_account)
-            if (match.state, match.member) == ("linked", self.member)
-        ]
-        link = min(links, key=lambda match: (match.merged_with is not None, match.account), default=None)
-        if link is None or (patient := registrations.find(transaction, link.account)) is None:
+        if (patient := registrations.find(transaction, link.account)) is None:
             return NO_MATCH
         entry = LookupLogEntry(self.now_ms, self.member, self.member)
         directory.add_match(transaction, patient.account, self.digest, entry)
@@ -89,7 +93,7 @@ class Searcher:
         is_doubtful = (
             self._is_hidden(person)
             or discovery.is_vetoed(patient.demographics, query.demographics)
-            or self._needs_review(query, match)
+            or self._needs_review(query, match, is_merged=True)
         )
         if _is_settled(match) or not is_doubtful:
             return replace(self._offer(match), demographics=link.own_demographics)
@@ -173,12 +177,17 @@ class Searcher:
         return (
             not self._is_hidden(person)
             and not patient.endings
-            and choices.holder_of(state, patient.account) == self.wallet.identity
-            and identity.standing(state, patient.account) is None
-            and not patient_erased(state, patient.account)
+            and self._holds(patient.account)
             and permissions.may_answer(state, person.accounts, query.account)
             and not self._would_reach_representative(query, person)
             and not permissions.denies(state, person.accounts, self.member, self.now_ms)
+        )
+
+    def _holds(self, account: bytes) -> bool:
+        return (
+            choices.holder_of(self.state, account) == self.wallet.identity
+            and identity.standing(self.state, account) is None
+            and not patient_erased(self.state, account)
         )
 
     def _is_hidden(self, person: Person) -> bool:
@@ -211,11 +220,11 @@ class Searcher:
             is_private=query.is_private,
         )
 
-    def _needs_review(self, query: Query, match: Match) -> bool:
+    def _needs_review(self, query: Query, match: Match, *, is_merged: bool = False) -> bool:
         return (
             query.needs_review
             or match.needs_review
-            or matches.conflicts(self.transaction, match, is_merged=query.merged_with is not None)
+            or matches.conflicts(self.transaction, match, is_merged=is_merged)
         )
 
     def _offer(self, match: Match) -> Answer:

@@ -77,10 +77,15 @@ Partials: TypeAlias = Annotated[list[Partial], Meta(min_length=LOCATORS, max_len
 
 
 class Search(_Request, frozen=True):
-    """Asks whether the addressee knows a patient. The answer is a `Reply`."""
+    """Asks whether the addressee knows a patient. The answer is a `Reply`.
+
+    `linked_pair` asks to join a link, because the sender's staff have merged the query's account with the linked one.
+    It has the addressee's account and the sender's, and the query is then encrypted under that link's tag.
+    """
 
     locators: Locators
     query: Box
+    linked_pair: tuple[Bytes16, Bytes16] | None = None
 
 
 class Reply(msgspec.Struct, frozen=True):
@@ -134,6 +139,13 @@ class SearchAgain(_Request, frozen=True):
     account: Bytes16
 
 
+class WithdrawJoin(_Request, frozen=True):
+    """Says that the sender's `other` no longer asks to join a link of the addressee's `account`."""
+
+    account: Bytes16
+    other: Bytes16
+
+
 class Witness(_Request, frozen=True):
     """Asks for the co-signature on a treatment. The answer is an `Attestation`.
 
@@ -166,6 +178,7 @@ Request: TypeAlias = (
     | CompleteLink
     | EndLink
     | SearchAgain
+    | WithdrawJoin
     | Witness
     | Countersign
 )

@@ -15,6 +15,7 @@ from nacl.secret import Aead
 from nacl.utils import random
 
 from consilium.client.discovery.messages import LOCATORS, EncodedLink, Locator, decode
+from consilium.client.linking.document import read_link
 from consilium.formats.person_matching.discovery import (
     DEMOGRAPHICS_BYTES_MAX,
     REVIEW_CANDIDATES_MAX,
@@ -32,6 +33,7 @@ _OVERHEAD_BYTES: Final = Aead.NONCE_SIZE + Aead.MACBYTES
 _LENGTH_BYTES: Final = 2
 _QUERY, _ANSWER, _KEY = b"query", b"answer", b"key"
 _LOCATOR: Final = Tag("consilium/discovery-locator/1")
+_LINK: Final = Tag("consilium/discovery-link/1")
 _WRAPPING: Final = Tag("consilium/discovery-wrapping/1")
 
 
@@ -39,14 +41,12 @@ class Query(msgspec.Struct, frozen=True):
     """The requester's account of a patient, and her demographics. `needs_review` rules out an automatic link.
 
     `is_private` says that her representatives and the addressee's staff must not learn of the requester without her.
-    `merged_with` is an account that is already linked, and with which the requester's staff have merged this one.
     """
 
     account: Bytes16
     demographics: Demographics
     needs_review: bool = False
     is_private: bool = False
-    merged_with: Bytes16 | None = None
 
 
 class Answer(msgspec.Struct, frozen=True):
@@ -89,6 +89,11 @@ class EncryptedQuery(NamedTuple):
 def locator_id(member: bytes, tag: bytes) -> bytes:
     """Return the value under which a member finds a tag. It cannot be compared with another member's."""
     return _LOCATOR.digest(member, tag)
+
+
+def link_tag(encoded_link: bytes) -> bytes:
+    """Return a tag that only those who have a link's document know, and that no change of her details alters."""
+    return _LINK.digest(*sorted(bytes(half.end) for half in read_link(encoded_link).halves))
 
 
 def encrypt_query(member: bytes, tags: Sequence[bytes], query: Query) -> EncryptedQuery:

@@ -54,14 +54,20 @@ class SearchResult(msgspec.Struct, frozen=True):
     """A provider's last answer, and the round of searches that it belongs to.
 
     `is_provisional` means that the provider found nobody while it was still indexing its patients.
-    `merged_link` is the record of a merged account's link, if the search asked to join that link.
     """
 
     grade: Grade
     round: int
     time_ms: int
     is_provisional: bool = False
-    merged_link: bytes = b""
+
+
+class Join(msgspec.Struct, frozen=True):
+    """A request to join a merged account's link to `other`, which `member` holds. `round` is None until the answer."""
+
+    other: bytes
+    member: bytes
+    round: int | None = None
 
 
 class Refuser(msgspec.Struct, frozen=True):
@@ -105,6 +111,7 @@ class Registration(msgspec.Struct, frozen=True):
         round: Grows whenever the patient should be searched again. It is 0 if nothing has asked for a search.
         is_round_sensitive: Whether only sensitive care has asked for the search, so that it needs her agreement.
         results: Each provider's last answer.
+        joins: The requests to join the links of merged accounts, by the record of each link.
         refusers: The accounts whose refusals were copied. Such a refusal outlasts its link and its account.
         is_treated: Whether the exchange has ever attested a treatment for the patient.
         is_loaded: Whether the registration includes the records that the chart had before it was created.
@@ -121,6 +128,7 @@ class Registration(msgspec.Struct, frozen=True):
     round_ms: int = 0
     is_round_sensitive: bool = False
     results: dict[bytes, SearchResult] = {}
+    joins: dict[bytes, Join] = {}
     refusers: tuple[Refuser, ...] = ()
     is_treated: bool = False
     announcement: Announcement | None = None

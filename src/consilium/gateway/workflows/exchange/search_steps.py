@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
@@ -67,53 +66,28 @@ def _keys_digest(turn: Turn, key: TagKey) -> bytes:
 async def search(turn: Turn, standing: Standing) -> bool:
     """Ask the providers that have not answered in this round. Return whether that has linked an account."""
     registration, stored_matches = turn.registration, await turn.read(matches.of_account, turn.account)
-    linked_members = {match.member for match in stored_matches if match.state == "linked"}
-    merged_links = {
-        match.member: match for match in await turn.read(matches.of_merged_accounts, turn.account)
-    }
-    merged_records = {member: match.record for member, match in merged_links.items()}
+    links = [match for match in stored_matches if match.state == "linked"]
+    links += await turn.read(matches.of_merged_accounts, turn.account)
     waiting_members = [
         member
-        for member in _permitted_members(turn, standing)
-        if member not in linked_members
-        and (registration.tags or member in merged_links)
-        and _is_due(turn, member, merged_records.get(member, b""))
+        for member in permitted_members(turn, standing)
+        if registration.tags and all(link.member != member for link in links) and _is_due(turn, member)
     ]
     if not waiting_members:
         return False
-    accounts, is_private = (await turn.people.of(turn.account)).accounts, _is_private(turn)
-    private_members = {member for member, match in merged_links.items() if match.is_private}
+    accounts, query = (await turn.people.of(turn.account)).accounts, await query_of(turn)
     waiting_members = await turn.judge(
         lambda state: [
             member
             for member in waiting_members
             if not permissions.denies(state, accounts, member, turn.now_ms)
-            # An announced refusal may fit only the details of the account that is already linked.
-            and (member not in merged_links or permissions.is_sharing(state, accounts))
-            and not (
-                (is_private or member in private_members)
-                and permissions.is_represented(state, accounts, turn.now_ms)
-            )
+            and not (query.is_private and permissions.is_represented(state, accounts, turn.now_ms))
         ]
     )
-    query = Query(
-        turn.account,
-        registration.demographics,
-        await turn.read(_has_lookalike, registration, turn.session.identity),
-        is_private,
-    )
-    answers = await ask_each(
-        waiting_members, lambda member: _search_at(turn, query, member, merged_links.get(member))
-    )
+    answers = await ask_each(waiting_members, lambda member: search_at(turn, query, member))
     turn.errors += [answer for answer in answers.values() if isinstance(answer, Refused)]
     results = {
-        member: SearchResult(
-            answer or "none",
-            registration.round,
-            turn.now_ms,
-            is_provisional=answer is None,
-            merged_link=merged_records.get(member, b""),
-        )
+        member: SearchResult(answer or "none", registration.round, turn.now_ms, is_provisional=answer is None)
         for member, answer in answers.items()
         if not isinstance(answer, Refused)
     }
@@ -124,11 +98,9 @@ async def search(turn: Turn, standing: Standing) -> bool:
     return any(result.grade == "certain" for result in results.values())
 
 
-def _is_due(turn: Turn, member: bytes, merged_link: bytes) -> bool:
+def _is_due(turn: Turn, member: bytes) -> bool:
     """Return whether a provider must be asked now. If it must be asked later, this schedules that turn."""
     registration, result = turn.registration, turn.registration.results.get(member)
-    if merged_link != (result.merged_link if result else b""):
-        return bool(merged_link) or registration.round > 0
     if result is None or result.round < registration.round:
         return registration.round > 0
     age_ms = result.time_ms - registration.round_ms
@@ -139,11 +111,17 @@ def _is_due(turn: Turn, member: bytes, merged_link: bytes) -> bool:
     return due_ms <= turn.now_ms
 
 
+async def query_of(turn: Turn) -> Query:
+    """Return the query with which the account asks other providers."""
+    has_lookalike = await turn.read(_has_lookalike, turn.registration, turn.session.identity)
+    return Query(turn.account, turn.registration.demographics, has_lookalike, _is_private(turn))
+
+
 def _is_private(turn: Turn) -> bool:
     return turn.is_part2 or turn.registration.is_hidden or turn.registration.is_round_sensitive
 
 
-def _permitted_members(turn: Turn, standing: Standing) -> list[bytes]:
+def permitted_members(turn: Turn, standing: Standing) -> list[bytes]:
     """Return the providers at which her choice permits a search."""
     if _is_private(turn):
         return turn.other_providers if standing.has_agreed_here else []
@@ -169,17 +147,14 @@ def _has_lookalike(transaction: DatabaseTransaction, registration: Registration,
     )
 
 
-async def _search_at(turn: Turn, query: Query, member: bytes, merged_link: Match | None) -> Grade | None:
+async def search_at(
+    turn: Turn, query: Query, member: bytes, merged_link: Match | None = None
+) -> Grade | None:
     """Search at one provider, and accept its link. Return None if it has found nobody in an incomplete index.
 
-    A duplicate's own details often find nobody, so it uses the tags of a merged account that is already linked there.
+    With `merged_link`, the account asks to join that link of a merged account, whatever its own details would find.
     """
-    tags = turn.registration.tags
-    if merged_link is not None:
-        merged_registration = await turn.read(registrations.find, merged_link.account)
-        tags = merged_registration.tags if merged_registration else tags
-        query = replace(query, merged_with=merged_link.account)
-    answer, is_complete = await _ask(turn, member, tags, query)
+    answer, is_complete = await _ask(turn, member, query, merged_link)
     if answer.grade != "certain":
         return answer.grade if is_complete or answer.grade != "none" else None
     link = await _offered_link(turn, member, answer)
@@ -192,19 +167,24 @@ async def _search_at(turn: Turn, query: Query, member: bytes, merged_link: Match
         answer.demographics,
         query.demographics,
         is_private=merged_link is not None and merged_link.is_private,
-        merged_with=query.merged_with,
+        merged_with=None if merged_link is None else merged_link.account,
     )
     grade = await turn.write(_accept, match, link, answer, query, turn.session.wallet)
     if (
         grade == "doubtful"
     ):  # Only this institution knows of the conflict, so the holder must review the pair.
-        await _ask(turn, member, tags, replace(query, needs_review=True))
+        await _ask(turn, member, replace(query, needs_review=True), merged_link)
     return grade
 
 
-async def _ask(turn: Turn, member: bytes, tags: Sequence[bytes], query: Query) -> tuple[Answer, bool]:
+async def _ask(turn: Turn, member: bytes, query: Query, merged_link: Match | None) -> tuple[Answer, bool]:
+    tags, linked_pair = turn.registration.tags, None
+    if merged_link is not None:
+        tags, linked_pair = (queries.link_tag(merged_link.link),), (merged_link.other, merged_link.account)
     encrypted = queries.encrypt_query(member, tags, query)
-    reply: Reply = await turn.members.call(member, Search(encrypted.locators, encrypted.query), Reply)
+    reply: Reply = await turn.members.call(
+        member, Search(encrypted.locators, encrypted.query, linked_pair), Reply
+    )
     return queries.open_answer(encrypted.key, reply.box), reply.is_complete
 
 

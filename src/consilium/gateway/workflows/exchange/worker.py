@@ -23,6 +23,7 @@ from consilium.database.people import People
 from consilium.gateway.workflows.exchange import (
     choice_steps,
     link_steps,
+    merge_steps,
     search_steps,
     treatment_steps,
     undo_steps,
@@ -101,6 +102,7 @@ class ExchangeWorker:
         """Run the steps. Those that end access come first, and do not depend on a provider that may be down."""
         await undo_steps.finish_endings(turn, self._journal)
         await link_steps.complete_links(turn)
+        await merge_steps.withdraw_joins(turn)
         key, tags = None, turn.registration.tags
         try:
             key = await self.tag_key(turn.members, turn.rule)
@@ -118,7 +120,8 @@ class ExchangeWorker:
             # Others find a new account only now, when a refusal that was announced earlier applies to it.
             await search_steps.index(turn, key, tags)
             await choice_steps.announce(turn, standing)
-            if await search_steps.search(turn, standing):
+            has_joined = await merge_steps.join_links(turn, standing)
+            if await search_steps.search(turn, standing) or has_joined:
                 await link_steps.complete_links(turn)
                 turn.return_at(turn.now_ms)
         outcome = await self._outcome(turn, standing)

@@ -86,8 +86,7 @@ class Searches:
         results = [
             (registration, result)
             for registration in self.registrations
-            if (result := registration.results.get(provider)) is not None
-            and not (result.is_provisional or result.merged_link)
+            if (result := registration.results.get(provider)) is not None and not result.is_provisional
         ]
         # Sensitive care may ask for a search that never runs, and the status must not reveal that care.
         is_outdated = all(
