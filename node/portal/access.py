@@ -42,8 +42,8 @@ LOG_PREFIXES: Final = (keys.READING_LOG, keys.READING_BATCH)
 """The commitments to an institution's log of reads. They show when care happens, and every patient verifies them."""
 CARER_PREFIXES: Final = (keys.GRANTS, keys.TREATING, keys.TIES, keys.SUMMARY, keys.MANDATED, keys.GLASSES_OF)
 """State entries that are stored under a patient and a second party, who may treat that patient."""
-AUTHOR_PREFIXES: Final = (keys.KEEPERS, keys.ERASED_COMPARTMENT)
-"""State entries that are stored under a compartment, and lead to the authors of its records."""
+AUTHOR_PREFIXES: Final = (keys.KEEPERS, keys.ERASED_COMPARTMENT, keys.QUIET_EPOCH)
+"""State entries that are stored under a compartment, and lead to its erasures or its records' authors."""
 PART_ALIGNMENT_BYTES: Final = 8
 
 _CREDENTIAL_KINDS: Final = frozenset({"credential.issued", "credential.revoked"})

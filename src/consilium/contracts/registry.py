@@ -26,8 +26,8 @@ from consilium.contracts.access import (
     treatment,
 )
 from consilium.contracts.custody import (
-    erased_listings,
     erasure_restoration,
+    later_records,
     managed,
     members_attest,
     patient_authors,
@@ -208,7 +208,7 @@ _CHANGED_IN_TENTH: Final[tuple[Contract, ...]] = (
     provider_rules.TREATMENT,  # only a provider attests, and only the patient, her holder or a custodian witnesses
     provider_rules.CONSENT,  # a protected account's permit names its readers
     versions.ACCESS,  # an earlier version needs the newest version's categories
-    erased_listings.ERASURE,  # a record's listing is erased with it
+    later_records.ERASURE,  # a listing is erased with its record, and a guardian erases no later record
     sharing.CONTRACT,  # the members' default for sharing, and each patient's choice
 )
 """The contracts that protocol version 10 changes or adds."""

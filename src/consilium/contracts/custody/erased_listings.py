@@ -36,7 +36,7 @@ def _listing_of(state: StateReader, record_id: bytes) -> bytes | None:
     return listing_id if is_alike and corrections.VERSIONS.get(state, listing_id) is None else None
 
 
-def _request(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
+def request(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
     """Request an erasure as in version 7, and add the records' listings as far as they fit."""
     if body.records is not None:
         version_ids = corrections.with_versions(body.records, context)
@@ -48,4 +48,4 @@ def _request(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
     return patient_authors.request_erasure(body, context)
 
 
-ERASURE: Final = amended(erasure_restoration.ERASURE, {"erasure.request": _request})
+ERASURE: Final = amended(erasure_restoration.ERASURE, {"erasure.request": request})

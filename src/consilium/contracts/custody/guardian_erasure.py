@@ -83,6 +83,9 @@ def _carry_out(body: CarryOutErasure, context: OperationContext) -> ErasureVerdi
     return patient_authors.without_patient(corrections.carry_out_erasure(body, context), context)
 
 
+carry_out: Final = _carry_out
+"""The handler of `erasure.carry_out`, for later versions. Its own name is part of the frozen protocol versions."""
+
 ERASURE: Final = amended(
     patient_authors.ERASURE, {"erasure.contest": _contest, "erasure.carry_out": _carry_out}
 )

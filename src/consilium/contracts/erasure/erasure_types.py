@@ -69,7 +69,7 @@ class ContestErasure(codec.Wire, frozen=True):
 class CarryOutErasure(codec.Wire, frozen=True):
     """`erasure.carry_out`: the requester executes a pending erasure after the contest period.
 
-    Holds are checked again.
+    Holds are checked again. From protocol version 10, a compartment must have received no record since the request.
     """
 
     erasure: fields.Id

@@ -77,6 +77,9 @@ SHARING: Final = b"["  # compartment:16 epoch:u16be -> sharings.Sharing, an epoc
 ADDED_CUSTODIANS: Final = b"{"  # patient:16 -> keepers.Keepers, the custodians that re-sharing added
 DEPARTURE: Final = b"]"  # institution:16 -> departures.Departure, whether it leaves or was removed
 ERASED_COMPARTMENT: Final = b"Y"  # compartment:16 -> tombstones.Tombstones
+QUIET_EPOCH: Final = (
+    b"\x1b"  # compartment:16 epoch:u16be -> quiet_epochs.QuietEpoch, no record since a request
+)
 ERASED_PATIENT: Final = b"Z"  # patient:16 -> tombstones.Tombstones
 QUOTAS: Final = b"t"  # -> quotas.Quotas, how much state a member, and a patient, may add
 ADDED: Final = b"0"  # identity:16 -> quotas.Added, recent state growth of an institution, patient or guest

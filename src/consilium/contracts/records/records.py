@@ -44,7 +44,7 @@ from consilium.contracts.people import (
     identity,
     representation,
 )
-from consilium.contracts.records import tombstones
+from consilium.contracts.records import quiet_epochs, tombstones
 from consilium.contracts.records.keepers import (
     KEEPERS,
     note_keepers,
@@ -443,6 +443,7 @@ def anchor(body: AnchorRecord, destination: Destination, context: OperationConte
     """
     state, author = context.state, destination.author
     store(body, destination, context)
+    quiet_epochs.note_record(state, body.compartment, body.epoch)
     if body.also:
         _note_additional_compartments(body, destination.patient, author, context)
     bundle_key = keys.BUNDLE + author + body.bundle
@@ -527,6 +528,7 @@ def _note_additional_compartments(
         if compartment is None or compartment.patient != patient:
             raise Refused("records.bad_classes", compartment_id.hex())
         note_keepers(context.state, replica_holders, compartment_id, epoch_bytes(compartment.epoch))
+        quiet_epochs.note_record(context.state, compartment_id, compartment.epoch)
 
 
 def take_positions(

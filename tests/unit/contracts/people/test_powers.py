@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from consilium.contracts.access import consent, death, disclosures, lost_keys
 from consilium.contracts.access.personal_denials import denied_compartments
@@ -10,12 +11,13 @@ from consilium.contracts.erasure.erasure import CONTEST_MS
 from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.contracts.people import guardianship, representation
 from consilium.contracts.people.representation import Powers
+from consilium.contracts.records import records
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, Actor, ContractHarness
 from tests.support.tables import for_each
 from tests.unit.contracts import care
 from tests.unit.contracts.access.death_fixtures import GENERAL, SENSITIVE, SISTER, basis
-from tests.unit.contracts.golden_erasure_cases import erasure
+from tests.unit.contracts.golden_erasure_cases import RECORD, erasure
 from tests.unit.contracts.golden_lost_key_cases import replacing
 from tests.unit.contracts.people.family_fixtures import (
     CARRY_OUT,
@@ -141,6 +143,55 @@ def test_a_guardians_erasure_waits_and_can_be_contested(request_body) -> None:
     world.ok(PETRA, w.revoking("denial"))
     world.ok(PAUL, CARRY_OUT)
     assert outcome(world) == "carried-out"
+
+
+def late_record(**changes) -> records.AnchorRecord:
+    return replace(RECORD, record=w.some("record/late"), bundle=w.some("bundle/late"), **changes)
+
+
+@pytest.mark.parametrize(
+    "record", [late_record(), late_record(compartment=SENSITIVE, also=[GENERAL])], ids=["main", "additional"]
+)
+def test_a_guardian_cannot_erase_a_record_that_arrives_while_he_waits(record) -> None:
+    world, second_id = family(10), w.some("erasure/second")
+    world.ok(PAUL, ERASE_CATEGORY)
+    world.time_ms += 1
+    world.ok(NORTH, record)
+    world.ok(PAUL, replace(ERASE_CATEGORY, erasure=second_id))
+    world.time_ms += CONTEST_MS
+    assert world.refused(PAUL, CARRY_OUT) == "erasure.contestable"
+    assert records.visible_record(world.state, record.record) is not None
+    world.ok(PAUL, replace(CARRY_OUT, erasure=second_id))
+    assert records.visible_record(world.state, record.record) is None
+
+
+def test_records_outside_a_guardians_erasure_do_not_stop_it() -> None:
+    world = family(10)
+    world.ok(PAUL, ERASE_CATEGORY)
+    world.time_ms += 1
+    world.ok(NORTH, late_record(compartment=SENSITIVE))
+    world.ok(PETRA, next(epoch for epoch in care.epochs_of(PETRA) if epoch.compartment == GENERAL))
+    newer_record = replace(RECORD, record=w.some("record/newer"), bundle=w.some("bundle/newer"), epoch=1)
+    world.ok(NORTH, newer_record)
+    world.time_ms += CONTEST_MS
+    world.ok(PAUL, CARRY_OUT)
+    assert records.visible_record(world.state, RECORD.record) is None
+    assert records.visible_record(world.state, newer_record.record) is not None
+
+
+@pytest.mark.parametrize(("version", "expected"), [(9, "carried-out"), (10, "pending")])
+def test_a_guardians_erasure_from_version_9_covers_later_records_only_until_the_vote(
+    version, expected
+) -> None:
+    world = family(9)
+    world.ok(PAUL, ERASE_CATEGORY)
+    world.ok(NORTH, late_record())
+    activate(world, version).time_ms += CONTEST_MS
+    if expected == "pending":
+        assert world.refused(PAUL, CARRY_OUT) == "erasure.contestable"
+    else:
+        world.ok(PAUL, CARRY_OUT)
+    assert outcome(world) == expected
 
 
 def test_two_institutions_end_a_guardianship_within_the_period() -> None:

@@ -397,7 +397,7 @@ async def _refuse_needed_parts(session: Session, erasure_id: bytes) -> None:
 async def _refuse_newer_records(session: Session, erasure_id: bytes) -> None:
     """Raise Refused `erasure.contestable` if a category's erasure would destroy records newer than the request.
 
-    The ledger erases whole epochs, and its state does not say when an epoch last received a record.
+    The ledger erases whole epochs, and refuses this itself only from protocol version 10.
     """
     erasure = await session.state(erasure_types.ERASURES, erasure_id)
     if erasure is None or erasure.outcome != "pending" or erasure.epoch is None:

@@ -10,12 +10,15 @@ from typing import Final, Self
 
 from consilium.client.operations.charts import charts, erasure
 from consilium.client.operations.records import epochs
+from consilium.client.operations.records.records import general_compartment
+from consilium.contracts.erasure.erasure_types import CarryOutErasure
 from consilium.contracts.records.records import RECORDS
+from consilium.contracts.registry import operation
 from consilium.runtime.retry import Retry
 from consilium.storage.schema import ENVELOPE
 from consilium.testkit.simulation import backups, remains
 from consilium.testkit.simulation.actions import operations
-from consilium.testkit.simulation.actions.charts import diagnosis
+from consilium.testkit.simulation.actions.charts import Write, diagnosis
 from consilium.testkit.simulation.actions.consents import CATEGORY_CODES, compartment_of
 from consilium.testkit.simulation.actions.people import DAY_MS, clinicians
 from consilium.testkit.simulation.declarations import (
@@ -218,6 +221,38 @@ class EraseAsGuardian(Action, frozen=True):
             f"{self.guardian} requests the erasure of {self.patient}'s record {self.marker} as a guardian."
         )
         return f"{request}{objection} After 31 days, {self.guardian} tries to carry it out."
+
+
+class EraseLaterRecord(Action, frozen=True):
+    """{guardian} tries to erase {patient}'s general records although {marker} has arrived during his wait."""
+
+    is_interruptible = False
+    weight = 0.3
+    guardian: str
+    patient: str
+    clinician: str
+    marker: str
+
+    @classmethod
+    def choose(cls, world: World, rng: Random) -> Self:
+        guardian = pick(rng, world.model.guardians)
+        return cls(guardian.grantee, guardian.patient, pick(rng, clinicians(world)), new_marker(rng))
+
+    async def run(self, world: World) -> None:
+        model, session, patient = world.model, world.session(self.guardian), world.identity(self.patient)
+        require(not world.network.faults and not world.network.is_on_old_protocol)
+        require(
+            model.is_active(self.patient) and model.represents(self.guardian, self.patient, as_guardian=True)
+        )
+        compartment, _, _ = await general_compartment(session, patient)
+        verdict, _ = await erasure.request(session, BASIS, patient=patient, compartment=compartment)
+        await Write(self.clinician, self.patient, GENERAL, self.marker).run(world)
+        await world.settle()
+        require(model.items[self.marker].stored.holds)
+        await world.network.jump((CONTEST_MS + DAY_MS) / 1_000)
+        with world.attempt(False, "a guardian's erasure of a record that is newer than his request"):
+            # The SDK would refuse before the ledger does.
+            await session.submit([operation("erasure.carry_out", CarryOutErasure(verdict.erasure))])
 
 
 async def _missing_attestations(world: World) -> list[str]:
