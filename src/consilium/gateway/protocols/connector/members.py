@@ -22,6 +22,11 @@ _REMOVED_FLAGS: Final = ("deleted", "inactive")
 _UNKNOWN_FORMS: Final = ("modifierExtension", "implicitRules", "link", "_member", "_entry")
 _log: Final = structlog.get_logger("gateway")
 
+Term = tuple[str, ...]
+"""A way to name a patient. Only keyed hashes of terms are stored."""
+DESCRIBED: Final[Term] = ("described",)
+"""The term of every patient whose Patient resource is known, and whose identifiers can therefore be compared."""
+
 
 @dataclass(frozen=True, slots=True)
 class Members:
@@ -42,6 +47,18 @@ class Members:
         """Return whether a Patient is certainly a member."""
         qualified_identifiers = {pair for pair in _identifiers(patient.value) if pair[0]}
         return patient.name in self.references or not self.identifiers.isdisjoint(qualified_identifiers)
+
+    def terms(self, *, is_opt_out: bool) -> set[Term]:
+        """Return the terms of which each member has one, as in `may_include` for an opt-out, and else `includes`."""
+        terms: set[Term] = {("patient", reference) for reference in self.references}
+        terms |= {("identifier", system, value) for system, value in self.identifiers if system}
+        if is_opt_out:
+            terms |= {("link", reference) for reference in self.references}
+            terms |= {
+                ("identifier", "", value) if system else ("value", value)
+                for system, value in self.identifiers
+            }
+        return terms
 
     def may_include(self, patient: Version) -> bool:
         """Return whether a Patient may be a member.
@@ -99,6 +116,15 @@ def read_members(
         references |= member.references
         identifiers |= member.identifiers
     return Members(frozenset(references), frozenset(identifiers))
+
+
+def terms_of(patient: Version) -> set[Term]:
+    """Return the terms under which a list can name a Patient. Compare them with `Members.terms`."""
+    terms: set[Term] = {DESCRIBED, ("patient", patient.name)}
+    terms |= {("link", link) for link in patient.links if link.startswith(f"{PATIENT}/")}
+    for system, value in _identifiers(patient.value):
+        terms |= {("identifier", system, value), ("value", value)}
+    return terms
 
 
 def _incompleteness(resource: Mapping[str, Any], count: int) -> str:

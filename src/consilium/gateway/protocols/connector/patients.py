@@ -42,6 +42,11 @@ class Patients:
         """Whether an opt-out list or a configured Group restricts which patients are imported."""
         return bool(self._opt_out_members) or self._group_members is not None
 
+    @property
+    def lists(self) -> tuple[Members, Members | None]:
+        """The patients who have opted out, and the members of the followed Group, if there is one."""
+        return self._opt_out_members, self._group_members
+
     def is_opt_out_list(self, reference: str) -> bool:
         """Return whether a resource is an opt-out list, which must not be imported into any chart."""
         return reference in self._client.source.opted_out

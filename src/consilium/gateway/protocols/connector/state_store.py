@@ -18,6 +18,7 @@ import sqlalchemy as sa
 
 from consilium.database import Database, DatabaseTransaction, PatientRef
 from consilium.gateway.protocols.connector import erasure
+from consilium.gateway.protocols.connector.members import Term, terms_of
 from consilium.gateway.protocols.connector.tables import (
     BATCHES,
     ERASED_ROW,
@@ -30,6 +31,7 @@ from consilium.gateway.protocols.connector.tables import (
     SUBJECT_MARKS,
     VALUES,
 )
+from consilium.gateway.protocols.connector.versions import Version
 from consilium.ingest.queue.contents import QueueHasher
 from consilium.ledger.errors import Refused
 
@@ -183,6 +185,37 @@ class SyncStateStore:
                 for key in keys_by_patient[patient]
             ]
             transaction.insert_new(SUBJECT_MARKS, rows)
+
+    def term_hash(self, term: Term) -> bytes:
+        """Return the keyed hash of a way to name a patient. This does not block."""
+        return self._database.lookup("connector.term", self._source, *term)
+
+    def describe(self, patients: Sequence[Version]) -> None:
+        """Store the terms of Patient resources, so that a reviewer's replay can apply the patient lists."""
+        with self._database.write() as transaction:
+            erased_patients = self.erased_patients(patient.name for patient in patients)
+            rows = [
+                {"mark": self.term_hash(term), "patient": self._subject(patient.name)}
+                for patient in patients
+                if patient.name not in erased_patients
+                for term in terms_of(patient)
+            ]
+            transaction.insert_new(SUBJECT_MARKS, rows)
+
+    def term_hashes(self, marks: Collection[bytes]) -> set[bytes]:
+        """Return the stored terms of this server's patients who have one of the ingestion queue's marks."""
+        columns = SUBJECT_MARKS.c
+        with self._database.read() as transaction:
+            subjects = sa.select(columns.patient).where(columns.mark.in_(marks))
+            hashes: set[bytes] = set()
+            for subject in transaction.execute(subjects.distinct()).scalars().all():
+                hashes.update(
+                    transaction.execute(sa.select(columns.mark).where(columns.patient == subject)).scalars()
+                )
+                # An earlier release stored no terms, but its states name the patient.
+                states = self._page("", 1, RESOURCES.c.source == self._source, RESOURCES.c.patient == subject)
+                hashes.update(self.term_hash(("patient", state.patient)) for state in states)
+            return hashes
 
     def save_states(self, states: Sequence[ResourceState], batch_key: bytes = b"") -> None:
         """Durably store resource states. If `batch_key` is given, also track that batch as pending."""

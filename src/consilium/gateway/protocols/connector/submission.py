@@ -387,6 +387,7 @@ class ChangeSubmitter:
                 self._state_store.link,
                 {version.name: self.skipped.numbers(version) for version in patient_versions},
             )
+            await asyncio.to_thread(self._state_store.describe, patient_versions)
         return remaining_changes
 
     async def _drop_reviewed(self, changes: list[_PendingChange]) -> list[_PendingChange]:
@@ -495,8 +496,7 @@ class ChangeSubmitter:
             if self._patients.is_restricted:
                 reason = (
                     "it does not refer to exactly one Patient by id, so the patient lists cannot be applied. "
-                    "A replay imports it without that check, so discard it if its patient has opted out or is "
-                    "not in the followed Group"
+                    "Assign it to its patient, so that a replay can apply them"
                 )
                 await self._skip([change], Refused("bundle.no_patient", reason))
             return self._patients.is_restricted

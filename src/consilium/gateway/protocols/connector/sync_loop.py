@@ -14,6 +14,7 @@ from typing import Final
 import structlog
 
 from consilium.database import TRANSIENT
+from consilium.gateway.protocols.connector import exclusions
 from consilium.gateway.protocols.connector.bulk_export import FAILED, BulkExportClient, ExportUnavailable
 from consilium.gateway.protocols.connector.capabilities import ServerCapabilities, fetch_capabilities
 from consilium.gateway.protocols.connector.deletions import Deletions
@@ -59,6 +60,7 @@ class SyncLoop:
         self._components = components
         self.status = components.status
         self._capabilities: ServerCapabilities | None = None
+        self._has_saved_lists = False
         self._handled_merges: set[str] = set()
         self._errors_by_type: dict[str, Refused] = {}
 
@@ -115,7 +117,7 @@ class SyncLoop:
             self._capabilities = await fetch_capabilities(components.client)
         capabilities, self._errors_by_type = self._capabilities, {}
         await components.submitter.check_pending()
-        have_lists_changed = await components.patients.read()
+        have_lists_changed = await self._read_lists()
         change_count = await self._for_each_type(
             ["_history"], lambda _: components.deletions.sync(capabilities)
         )
@@ -148,6 +150,22 @@ class SyncLoop:
             raise failure
         await asyncio.to_thread(components.status.record_cycle, self._errors_by_type)
         return change_count
+
+    async def _read_lists(self) -> bool:
+        """Read the patient lists, store them for the reviewers' replays, and return whether they changed."""
+        patients, state_store = self._components.patients, self._components.state_store
+        try:
+            have_changed = await patients.read()
+        except Refused as refusal:
+            if refusal.code == "following.bad_list":
+                self._has_saved_lists = False
+                await asyncio.to_thread(exclusions.forget_lists, state_store)
+            raise
+        self._has_saved_lists &= not have_changed
+        if not self._has_saved_lists:
+            await asyncio.to_thread(exclusions.save_lists, state_store, *patients.lists)
+            self._has_saved_lists = True
+        return have_changed
 
     async def _fetch_changes(self, capabilities: ServerCapabilities) -> int:
         """Fetch the changes by export, or by searches if the server does not offer the export after all."""

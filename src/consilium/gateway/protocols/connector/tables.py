@@ -51,7 +51,8 @@ ERASED_ROW: Final = {
 SUBJECT_MARKS: Final = SCHEMA.table(
     "subject_marks", sa.Column("mark", sa.LargeBinary, primary_key=True), patient_column(primary_key=True)
 )
-"""The keyed hashes by which the ingestion queue identifies each source patient's reference and medical record numbers.
+"""The keyed hashes by which the ingestion queue identifies each source patient's reference and medical record numbers,
+and those of the terms by which a patient list can name her.
 """
 ERASED_SUBJECTS: Final = SCHEMA.table(
     "erased_subjects",

@@ -12,11 +12,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+import msgspec
+
 from consilium.ingest.queue.api import Change
 from consilium.ingest.readers import reference_names
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.resource_checks import check
 from consilium.ingest.validation.problems import refuse
+from consilium.ingest.validation.references import ABOUT
 from consilium.ledger.errors import Refused
 
 _REFERENCE: Final = re.compile(rb'(?<!\\)("reference"\s*:\s*)("(?:[^"\\]|\\.)*")')
@@ -53,9 +56,22 @@ def redirected(changes: Sequence[Change], account: bytes) -> tuple[Change, ...]:
         return match[1] + json.dumps(account_reference).encode() if is_patient else match[0]
 
     return tuple(
-        replace(change, resource=_REFERENCE.sub(rewrite, change.resource))
+        replace(change, resource=_with_subject(_REFERENCE.sub(rewrite, change.resource), account_reference))
         if change.resource
         else replace(change, patient=account_reference)
         for index, change in enumerate(changes)
         if index not in patient_indexes
     )
+
+
+def _with_subject(resource: bytes, account_reference: str) -> bytes:
+    """Refer to the account where a resource names its patient only by an identifier, a search or a display name."""
+    elements = msgspec.json.decode(resource, type=dict[str, msgspec.Raw])
+    subjects = {
+        name: msgspec.Raw(msgspec.json.encode({"reference": account_reference}))
+        for name in elements.keys() & ABOUT
+        if isinstance(subject := msgspec.json.decode(elements[name]), dict)
+        and subject.get("type", "Patient") == "Patient"
+        and str(subject.get("reference", "Patient?")).startswith("Patient?")
+    }
+    return msgspec.json.encode(elements | subjects) if subjects else resource

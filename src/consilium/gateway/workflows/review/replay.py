@@ -18,6 +18,7 @@ from typing import Final
 import msgspec
 
 from consilium.client.session import Session
+from consilium.gateway.protocols.connector.exclusions import objection_to
 from consilium.gateway.protocols.mllp.delivery import DeliveryResult, MessageDelivery, Replay
 from consilium.gateway.protocols.mllp.header import header_of
 from consilium.gateway.protocols.mllp.message_store import ActiveRecordStore
@@ -99,6 +100,8 @@ class Replayer:
         }
         delivery_result, remark = DeliveryResult(), None
         try:
+            if objection := await objection_to(self._session, self._queue.database, review_item, original):
+                return Replayed(f"Still open: {objection}")
             remark = await replay_by_format[description.format](review_item, base_finding, delivery_result)
         except later_writes.Overtaken as error:
             return Replayed(f"Still open: {error}")

@@ -88,16 +88,14 @@ async def test_a_full_review_queue_stops_the_sync_cycle_and_loses_no_resource(
     assert [one.description.label for one in queue.page()] == ["Condition/a"]
 
 
-async def test_a_record_without_a_patient_id_tells_its_reviewer_to_check_the_opt_out_list(
-    hospital, follow, queue
-):
+async def test_a_record_without_a_patient_id_tells_its_reviewer_to_assign_it(hospital, follow, queue):
     members = [{"entity": {"reference": "Patient/1"}}]
     hospital.put({"resourceType": "Group", "id": "out", "type": "person", "actual": True, "member": members})
     hospital.put(allergy("a") | {"subject": {"display": "Ada Example"}})
     async with follow(opted_out=("Group/out",)) as rounds:
         await rounds.run_cycle()
     (item,) = queue.page()
-    assert "discard it if its patient has opted out" in str(item.description.details)
+    assert "Assign it to its patient" in str(item.description.details)
 
 
 async def test_an_entry_without_an_id_is_held_in_the_review_queue(hospital, follow, queue):
