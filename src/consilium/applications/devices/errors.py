@@ -116,6 +116,11 @@ WHOSE_IS_UNKNOWN: Final = Refusal(
     "Several patients have had this device, and its clock does not show which of them took this reading.",
     "Set its clock and clear its memory before you reassign it, then use `consilium devices bind --cleared`.",
 )
+UNCONFIRMED: Final = Refusal(
+    "devices.unconfirmed",
+    "A restore may have lost a later assignment of this device, so its readings wait and raise no alert.",
+    "Repeat the assignments and releases since the backup, and then run `consilium devices confirm`.",
+)
 BAD_TABLE: Final = Refusal(
     "devices.bad_table",
     "The table of readings cannot be parsed or contains an ambiguous value.",
@@ -153,6 +158,7 @@ REFUSALS: Final = declared(
     OTHER_PATIENT,
     REVOKED_DEVICE,
     TOO_MANY,
+    UNCONFIRMED,
     UNKNOWN_DEVICE,
     UNKNOWN_NAME,
     WHOSE_IS_UNKNOWN,

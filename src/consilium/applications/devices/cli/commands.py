@@ -10,7 +10,7 @@ from typing import Final
 from consilium.appkit import lazy_group
 
 MODULES: Final = {
-    "patients": ("list", "readings", "plot", "plot-file", "bind", "release", "zone", "stop"),
+    "patients": ("list", "readings", "plot", "plot-file", "bind", "release", "confirm", "zone", "stop"),
     "hub": ("gateway", "anchor", "enrol", "revoke", "gateways", "prove", "verify"),
     "alerts": ("plan", "plans", "watch", "looks", "flag", "answer", "close"),
 }

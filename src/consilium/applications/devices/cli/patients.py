@@ -252,8 +252,7 @@ async def zone_(
     zone_label = "the institution's zone" if new_zone is None else new_zone.key
     return Answer(
         {"device": device, "zone": None if new_zone is None else new_zone.key},
-        f"{device}: times without a zone will be read in {zone_label}. Stored readings keep their times, "
-        "so do not import an earlier file again, which would store its readings twice.",
+        f"{device}: times without a zone will be read in {zone_label}. Stored readings keep their times.",
     )
 
 
@@ -290,6 +289,29 @@ async def release(
     return Answer(
         json_output,
         f"{device} was assigned to {binding.person.hex()} until {until_text}. Clear its memory before you reassign it.",
+    )
+
+
+@app.command("confirm", epilog=example("consilium devices confirm --node demo/node-0"))
+@signed(by=anybody)
+async def confirm(
+    session: Session,
+    chosen: Node,
+    device: Annotated[
+        str | None, argument("DEVICE", "One device's serial number. The default is all devices.")
+    ] = None,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Resume monitoring after a restore without the journal, and file the readings that have waited.
+
+    First repeat every assignment and release since the backup, with its original time.
+    """
+    async with open_database(session, chosen, book) as opened_db:
+        device_count, accepted_count = await assignment.confirm(opened_db.store, device)
+    return Answer(
+        {"confirmed": device_count, "taken_up": accepted_count},
+        f"Confirmed devices: {device_count}. Readings that had waited and are now filed: {accepted_count}.",
     )
 
 

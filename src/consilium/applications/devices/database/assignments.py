@@ -21,7 +21,13 @@ from consilium.applications.devices.database.reading_rows import (
     stored_number,
 )
 from consilium.applications.devices.database.sql import sa, tables
-from consilium.applications.devices.errors import BOUND_ALREADY, BOUND_TO_NOBODY, NOT_BOUND, NOT_KEPT
+from consilium.applications.devices.errors import (
+    BOUND_ALREADY,
+    BOUND_TO_NOBODY,
+    NOT_BOUND,
+    NOT_KEPT,
+    UNCONFIRMED,
+)
 from consilium.applications.devices.model.acceptance import (
     RUNS_OF_A_MEMORY,
     UNCOUNTED,
@@ -235,6 +241,20 @@ def revoke(transaction: DatabaseTransaction, device_id: int, since_ms: int, now_
     transaction.execute(devices.update().where(devices.c.id == device_id).values(revoked_ms=since_ms))
     list_order.update(transaction, [device_id])
     append(transaction, Revoked(names_of(transaction, device_id), since_ms), None, now_ms)
+
+
+def unconfirmed_devices(transaction: DatabaseTransaction) -> list[int]:
+    """Return the devices whose assignments a restore has put in doubt, or whose readings still wait because of that."""
+    devices, readings = tables.DEVICES.c, tables.READINGS.c
+    in_doubt = sa.select(devices.id).where(devices.unconfirmed_ms.is_not(None))
+    waiting = sa.select(readings.device).where(readings.code.is_not(None), readings.code == UNCONFIRMED.code)
+    return sorted(transaction.execute(sa.union(in_doubt, waiting)).scalars())
+
+
+def confirm(transaction: DatabaseTransaction, device_id: int) -> None:
+    """Record that a device's assignments are right again after a restore."""
+    devices = tables.DEVICES
+    transaction.execute(devices.update().where(devices.c.id == device_id).values(unconfirmed_ms=None))
 
 
 def store_binding(transaction: DatabaseTransaction, device_id: int, binding: Binding) -> PatientRef | None:

@@ -21,7 +21,7 @@ from consilium.applications.devices.database import list_order
 from consilium.applications.devices.database.alerts import ReadingPosition, check_threshold, rules_by_person
 from consilium.applications.devices.database.assignments import ERASED, bindings_by_device, identity_of
 from consilium.applications.devices.database.days import Day, Days, ReadingFlag, mark_days
-from consilium.applications.devices.database.device_names import devices_named, recognise
+from consilium.applications.devices.database.device_names import devices_named, recognise, senders_of
 from consilium.applications.devices.database.erased_accounts import erased_among
 from consilium.applications.devices.database.log import Content, LogWriter, content_row
 from consilium.applications.devices.database.reading_rows import (
@@ -33,7 +33,12 @@ from consilium.applications.devices.database.reading_rows import (
     stored_number,
 )
 from consilium.applications.devices.database.sql import sa, tables
-from consilium.applications.devices.errors import BOUND_TO_NOBODY, IN_THE_FUTURE, WHOSE_IS_UNKNOWN
+from consilium.applications.devices.errors import (
+    BOUND_TO_NOBODY,
+    IN_THE_FUTURE,
+    UNCONFIRMED,
+    WHOSE_IS_UNKNOWN,
+)
 from consilium.applications.devices.model import acceptance
 from consilium.applications.devices.model.acceptance import (
     UNCOUNTED,
@@ -59,7 +64,7 @@ REFUSED_KEPT_MAX: Final = 10_000
 REFUSED_ALIKE_MAX: Final = 100
 """The maximum number of rejected readings with the same sequence number that are checked for duplicates."""
 
-_UNASSIGNED: Final = (BOUND_TO_NOBODY.code, WHOSE_IS_UNKNOWN.code)
+_UNASSIGNED: Final = (BOUND_TO_NOBODY.code, WHOSE_IS_UNKNOWN.code, UNCONFIRMED.code)
 
 
 def take(
@@ -85,6 +90,25 @@ def take(
     ]
     batch.finish()
     return outcomes
+
+
+def stored_entries(
+    transaction: DatabaseTransaction, readings: Sequence[Reading], now_ms: int
+) -> list[int | None]:
+    """Return the log entry of the stored reading with the same time and values as each of these, or None."""
+    device_ids = senders_of(transaction, {reading.device for reading in readings})
+    batch = _Batch(transaction, set(device_ids.values()), now_ms)
+
+    def entry_of(reading: Reading) -> int | None:
+        device = batch.devices[device_ids[reading.device]]
+        outcome, _ = acceptance.take(reading, now_ms, device)
+        for row in batch.rows_at(device, outcome.position):
+            stored = details_of(transaction, row).reading
+            if stored.taken_ms == reading.taken_ms and acceptance.same_values(stored.values, reading.values):
+                return int(row.entry)
+        return None
+
+    return [entry_of(reading) if reading.device in device_ids else None for reading in readings]
 
 
 def unassigned_entries(transaction: DatabaseTransaction, device_id: int) -> list[int]:
@@ -120,7 +144,9 @@ class _Device:
     def __init__(self, batch: _Batch, row: sa.Row[Any], bindings: Sequence[Binding]) -> None:
         self._batch = batch
         self.id: int = row.id
-        self.state = DeviceState(bindings, row.revoked_ms, Clock(row.moved_ms, row.is_noted), row.run)
+        self.state = DeviceState(
+            bindings, row.revoked_ms, Clock(row.moved_ms, row.is_noted), row.run, row.unconfirmed_ms
+        )
         self.heard_ms: int = row.heard_ms or 0
         self.rejected = 0
         self.runs: dict[int, Run | None] = {}

@@ -60,6 +60,8 @@ DEVICES: Final = SCHEMA.table(
     _number("run", nullable=True),
     _number("heard_ms", nullable=True),
     _bytes("zone", nullable=True),
+    _bytes("former_zones", nullable=True),
+    _number("unconfirmed_ms", nullable=True),
     unowned=_DEVICE,
 )
 NAMES: Final = SCHEMA.table(
@@ -254,9 +256,15 @@ def _advise(transaction: DatabaseTransaction, was_replayed: bool) -> list[str]:
     import_module(f"{__package__}.list_order").rebuild(transaction)
     if was_replayed or transaction.execute(sa.select(DEVICES.c.id).limit(1)).first() is None:
         return []
+    is_open = sa.and_(ASSIGNMENTS.c.device == DEVICES.c.id, ASSIGNMENTS.c.until_ms.is_(None))
+    open_since_ms = sa.select(sa.func.max(ASSIGNMENTS.c.since_ms)).where(is_open).scalar_subquery()
+    transaction.execute(
+        DEVICES.update().where(sa.exists().where(is_open)).values(unconfirmed_ms=open_since_ms)
+    )
     return [
-        "Repeat any device assignments and releases since the backup before you start the device gateway. "
-        "Then let the devices send their later readings again.",
+        "Home monitoring is paused, because a device may have gone to another patient: new readings wait, and raise "
+        "no alert. Repeat any device assignments and releases since the backup with their original times, and run "
+        "`consilium devices confirm`. Then let the devices send their later readings again.",
         "If a device gateway has run since the backup, enrol a new one to replace it.",
     ]
 
@@ -271,6 +279,12 @@ def _schedule_silence_checks(operations: Operations, transaction: DatabaseTransa
 def _order_the_device_list(operations: Operations, transaction: DatabaseTransaction) -> None:
     LIST_ORDER.create(transaction.connection, checkfirst=True)
     import_module(f"{__package__}.list_order").rebuild(transaction)
+
+
+@SCHEMA.migration
+def _remember_zones_and_restores(operations: Operations, transaction: DatabaseTransaction) -> None:
+    operations.add_column(DEVICES.name, _bytes("former_zones", nullable=True))
+    operations.add_column(DEVICES.name, _number("unconfirmed_ms", nullable=True))
 
 
 @SCHEMA.before_erasure

@@ -86,6 +86,14 @@ class DeviceDatabase:
             outcomes += await self.change(partial(ingestion.take, messages=batch, now_ms=now_ms))
         return outcomes
 
+    async def stored_entries(self, readings: Sequence[Reading], now_ms: int) -> list[int | None]:
+        """Return each reading's log entry if it is already stored with this time, or else None."""
+        entries: list[int | None] = []
+        for start in range(0, len(readings), READINGS_PER_TRANSACTION):
+            batch = readings[start : start + READINGS_PER_TRANSACTION]
+            entries += await self.ask(partial(ingestion.stored_entries, readings=batch, now_ms=now_ms))
+        return entries
+
     async def take_up(self, device_id: int) -> int:
         """Re-evaluate a device's unassigned readings against its assignments. Return how many were accepted."""
         entry_numbers = await self.ask(partial(ingestion.unassigned_entries, device_id=device_id))

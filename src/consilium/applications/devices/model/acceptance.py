@@ -19,6 +19,7 @@ from consilium.applications.devices.errors import (
     BOUND_TO_NOBODY,
     IN_THE_FUTURE,
     REVOKED_DEVICE,
+    UNCONFIRMED,
     WHOSE_IS_UNKNOWN,
 )
 from consilium.applications.devices.model.measurements import kind_of
@@ -94,12 +95,16 @@ class Run(NamedTuple):
 
 
 class DeviceState(NamedTuple):
-    """The stored state of a device. `run` is the latest run of its counter."""
+    """The stored state of a device. `run` is the latest run of its counter.
+
+    A restore may have lost the end of the assignments that began at or before `unconfirmed_ms`.
+    """
 
     bindings: Sequence[Binding] = ()
     revoked_ms: int | None = None
     clock: Clock = Clock()
     run: int | None = None
+    unconfirmed_ms: int | None = None
 
 
 class DeviceHistory(Protocol):
@@ -269,6 +274,8 @@ def _decide(
         return _refused(outcome, IN_THE_FUTURE)
     if assignment is None:
         return _refused(outcome, BOUND_TO_NOBODY)
+    if state.unconfirmed_ms is not None and assignment.since_ms <= state.unconfirmed_ms:
+        return _refused(outcome, UNCONFIRMED)
     if not is_same_patient or not _is_certain(outcome, received_ms, assignment, history, run):
         return _refused(outcome, WHOSE_IS_UNKNOWN)
     if stored_readings:

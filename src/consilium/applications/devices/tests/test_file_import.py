@@ -2,6 +2,7 @@
 
 import json
 from datetime import UTC, datetime
+from functools import partial
 from importlib import import_module
 from zoneinfo import ZoneInfo
 
@@ -176,3 +177,30 @@ async def test_nothing_new_is_stored_for_an_erased_account_under_a_legal_hold(tm
 
         await bind(at.book, at.care.north.identity, device="D2")
         assert (await at.measure(1, device="D2")).verdict == "kept"
+
+
+async def test_a_new_time_zone_does_not_store_earlier_readings_again(tmp_path):
+    def line(number, hour):
+        taken = f"2023-11-13 {hour:02}:00"
+        return json.dumps(
+            {"device": DEVICE[0], "number": number, "taken": taken, "value": 97, "unit": "mg/dL"}
+        )
+
+    async with home(tmp_path) as at:
+        assert await imported(at, dexcom(90, 90)) == {"kept": 2}
+        assert await imported(at, line(1, 9)) == {"kept": 1}
+        for count, zone in enumerate(("America/New_York", "Asia/Tokyo"), 2):
+            await at.book.change(partial(device_zones.set_zone, device_id=1, zone=ZoneInfo(zone)))
+            with strict.collect() as notes:
+                assert await imported(at, dexcom(*[90] * (count + 1))) == {"repeated": count, "kept": 1}
+            assert any("keep the times" in note for note in notes.lines)
+            assert await imported(at, line(1, 9)) == {"repeated": 1}
+        assert len(await stored(at.book, at.care.petra.identity)) == 5
+
+
+async def test_a_reading_is_not_mistaken_for_a_later_one_of_the_new_time_zone(tmp_path):
+    async with home(tmp_path) as at:
+        await imported(at, libreview("13-11-2023 00:15,0,70"))
+        await at.book.change(partial(device_zones.set_zone, device_id=1, zone=ZoneInfo("Asia/Tokyo")))
+        for hour in (18, 10):  # 18:00 in Tokyo is 10:00 in Berlin.
+            assert await imported(at, libreview(f"13-11-2023 {hour:02}:00,0,99")) == {"kept": 1}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import tzinfo
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from consilium.applications.devices.database import assignments, device_names, device_zones
@@ -80,3 +81,20 @@ async def assign(
 
     device_number, assignment = await database.change(write)
     return assignment._replace(accepted_readings=await database.take_up(device_number))
+
+
+async def confirm(database: DeviceDatabase, device_serial: str | None = None) -> tuple[int, int]:
+    """Confirm one device's assignments after a restore, or all, and accept the readings that have waited.
+
+    Return the numbers of devices and of readings. Raises Refused `devices.unknown_device`.
+    """
+    device_ids, accepted_count = await database.ask(assignments.unconfirmed_devices), 0
+    if device_serial is not None:
+        named_id = await database.ask(
+            lambda transaction: device_names.require_device(transaction, device_serial)
+        )
+        device_ids = [named_id] if named_id in device_ids else []
+    for device_id in device_ids:
+        await database.change(partial(assignments.confirm, device_id=device_id))
+        accepted_count += await database.take_up(device_id)
+    return len(device_ids), accepted_count

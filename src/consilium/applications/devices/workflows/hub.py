@@ -22,7 +22,7 @@ from consilium.appkit import ItemId, JobItems, Nature, nature_of
 from consilium.applications.devices import client, contract
 from consilium.applications.devices.contract import MINUTE_MS
 from consilium.applications.devices.database import alerts, minutes
-from consilium.applications.devices.database.device_zones import zones_of
+from consilium.applications.devices.database.device_zones import FormerZone, former_zones_of, zones_of
 from consilium.applications.devices.database.erased_accounts import (
     identities_of,
     mark_erased,
@@ -143,6 +143,14 @@ class Gateway:
     async def zones(self, senders: Collection[Names]) -> Mapping[Names, tzinfo]:
         """Return the configured time zones of those senders that have one."""
         return await self._database.ask(partial(zones_of, senders=senders)) if senders else {}
+
+    async def former_zones(self, senders: Collection[Names]) -> Mapping[Names, Sequence[FormerZone]]:
+        """Return the earlier time zones of those senders whose zone has changed."""
+        return await self._database.ask(partial(former_zones_of, senders=senders)) if senders else {}
+
+    async def stored_entries(self, readings: Sequence[Reading]) -> list[int | None]:
+        """Return each reading's log entry if it is already stored with this time, or else None."""
+        return await self._database.stored_entries(readings, self.now_ms)
 
     async def _check_erasures(self, patients: Sequence[bytes]) -> None:
         """Flag in the local database the patients that the ledger reports as erased, so that nothing new is stored

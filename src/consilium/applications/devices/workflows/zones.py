@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import tzinfo
 from zoneinfo import ZoneInfo
 
+from consilium.applications.devices.database.device_zones import FormerZone
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading
 from consilium.applications.devices.model.timestamps import AssumedZone
 from consilium.applications.devices.workflows.hub import Gateway
@@ -30,9 +31,8 @@ async def read_in_device_zones(
     one of its devices has a configured zone.
     """
     results, zoneless_by_index = await asyncio.to_thread(_read_all, readers, institution_zone)
-    zones_by_device = await gateway.zones(
-        {message.device for received in zoneless_by_index.values() for message in received}
-    )
+    senders = {message.device for received in zoneless_by_index.values() for message in received}
+    zones_by_device, former_zones = await gateway.zones(senders), await gateway.former_zones(senders)
 
     def read_again() -> None:
         for index, received in zoneless_by_index.items():
@@ -43,7 +43,57 @@ async def read_in_device_zones(
 
     if zoneless_by_index:
         await asyncio.to_thread(read_again)
+    for index in zoneless_by_index if former_zones else ():
+        if not isinstance(received := results[index], Refused):
+            results[index] = await _with_stored_times(
+                gateway, readers[index], received, former_zones, institution_zone
+            )
     return results
+
+
+async def _with_stored_times(
+    gateway: Gateway,
+    reader: Reader,
+    received: Received,
+    former_zones: Mapping[Names, Sequence[FormerZone]],
+    institution_zone: tzinfo,
+) -> Received:
+    """Give each reading that was stored in an earlier zone its stored time, so that it counts as a repetition."""
+    messages, senders = list(received), {message.device for message in received}
+    for key in dict.fromkeys(zone.key for sender in senders for zone in former_zones.get(sender, ())):
+        last_entries = {
+            sender: zone.last_entry
+            for sender in senders
+            for zone in former_zones.get(sender, ())
+            if zone.key == key
+        }
+        former_messages = await asyncio.to_thread(
+            _read_quietly, reader, ZoneInfo(key) if key else institution_zone
+        )
+        candidates = {
+            index: message
+            for index, message in enumerate(former_messages)
+            if isinstance(message, Reading) and message.device in last_entries
+        }
+        entries = await gateway.stored_entries(list(candidates.values()))
+        for (index, reading), entry in zip(candidates.items(), entries, strict=True):
+            # A later entry was read in another zone, so its equal time is a coincidence.
+            if entry is not None and entry <= last_entries[reading.device]:
+                messages[index] = reading
+    if messages != received:
+        strict.note(
+            "Readings that were stored before the device's zone changed keep the times of the earlier zone."
+        )
+    return messages
+
+
+def _read_quietly(reader: Reader, zone: tzinfo) -> Received:
+    """Parse an input again without repeating its notes. If that zone makes it invalid, none of it was stored."""
+    try:
+        with strict.collect():
+            return reader(zone)
+    except Refused:
+        return []
 
 
 def _read_all(
