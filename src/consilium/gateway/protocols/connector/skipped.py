@@ -16,7 +16,7 @@ from consilium.ingest.review import findings, items
 from consilium.ingest.review.bundles import encode_changes
 from consilium.ingest.review.items import Decision, Finding, State
 from consilium.ingest.review.store import ReviewQueue
-from consilium.ingest.validation.patient_identifiers import record_number_keys
+from consilium.ingest.validation.patient_identifiers import PatientKey, record_number_keys
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
@@ -37,7 +37,7 @@ class SkippedResources:
         """Return the number of this server's open items."""
         return self._queue.totals(self._base).open
 
-    def numbers(self, patient: Version) -> Sequence[str]:
+    def numbers(self, patient: Version) -> Sequence[PatientKey]:
         """Return the lookup keys for a Patient's medical record numbers. This does not block."""
         return record_number_keys(patient.value.get("identifier"), self._queue.systems)
 
