@@ -52,3 +52,16 @@ async def test_a_rejected_correction_does_not_duplicate_the_daily_record(at, mon
     assert (second.version, second.refusal.code) == (2, "corrections.unknown_record")
     assert await record(at) == []
     assert await record_count(at) == 2
+
+
+async def test_a_correction_that_the_ledger_may_accept_later_is_retried(at, monkeypatch):
+    measured_ms = at.now_ms - 2 * DAY_MS
+    (first,) = await record(at)
+    await at.gateway.ingest([reading(2, measured_ms + 1, 103, arrived_ms=None)])
+    with monkeypatch.context() as patched:
+        patched.setattr(corrections, "correct", AsyncMock(side_effect=RefusedByLedger("quota.patient_full")))
+        (second,) = await record(at)
+    assert second.refusal.code == "quota.patient_full"
+    assert await record(at) == []
+    await at.care.tick()
+    assert await corrections.newest(at.care.north, [first.record]) == [second.record]

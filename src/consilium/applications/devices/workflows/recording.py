@@ -106,10 +106,13 @@ async def record_in_job(
 
     async def record(day: Day) -> None:
         outbox_entry = pending_days.get(day)
-        if outbox_entry is None or not await _resume_day(session, database, day, outbox_entry, now_ms):
+        day_result = (
+            None if outbox_entry is None else await _resume_day(session, database, day, outbox_entry, now_ms)
+        )
+        if day_result is None:
             day_result = await _record_day(batching_session, database, owner, day, now_ms, now_ms)
-            if day_result.record is None and day_result.refusal is not None:
-                raise day_result.refusal
+        if (refusal := day_result.refusal) is not None and (day_result.record is None or _may_pass(refusal)):
+            raise refusal
 
     pending_days, limit = (
         dict(await database.ask(_pending_days)),
@@ -127,9 +130,23 @@ async def record_in_job(
             first_s=RETRY_DELAY_MS / 1_000 if isinstance(error, RefusedByLedger) else 1
         ),
         # The ledger may reject a day for ever. Its readings stay, and a later one makes the day due again.
-        discard=lambda day: database.change(partial(_update_day, day=day, due_ms=None)),
+        discard=partial(_discard, session, database),
     )
     return len(due_days) >= limit
+
+
+async def _discard(session: Session, database: DeviceDatabase, day: Day) -> None:
+    """Give up a day, or only its correction if the ledger has its record."""
+    outbox_entry = dict(await database.ask(_pending_days)).get(day)
+    outbox = Outbox[QueuedRecord](session, _DayOutbox(database, day, session.clock_ms))
+    if (
+        outbox_entry is not None
+        and outbox_entry.transaction
+        and await outbox.resume(outbox_entry) is not None
+    ):
+        await outbox.complete()
+    else:
+        await database.change(partial(_update_day, day=day, due_ms=None))
 
 
 def _batching(session: Session) -> Session:
@@ -223,8 +240,9 @@ async def _complete(
     day: Day,
     outbox_entry: QueuedRecord,
 ) -> DailyRecordResult:
-    """Mark a committed daily record as the correction of that day's previous record, and remove its outbox entry. The
-    day counts as recorded even if the ledger rejects the correction.
+    """Mark a committed daily record as the correction of that day's previous record, and remove its outbox entry.
+
+    If the ledger may accept a rejected correction later, the entry stays, so that the chart does not keep both records.
     """
     rejection = None
     try:
@@ -234,9 +252,15 @@ async def _complete(
         if _is_outage(refusal):
             raise
         rejection = refusal
-    await outbox.complete()
+    if rejection is None or not _may_pass(rejection):
+        await outbox.complete()
     _, version, patient = await database.ask(partial(_latest_version, day=day))
     return DailyRecordResult(patient, date.fromordinal(day.number), outbox_entry.record, version, rejection)
+
+
+def _may_pass(rejection: Refused) -> bool:
+    """Return whether a correction was rejected for another reason than the state of its two records."""
+    return not rejection.code.startswith(("corrections.", "erasure."))
 
 
 def _is_outage(refusal: Refused) -> bool:
