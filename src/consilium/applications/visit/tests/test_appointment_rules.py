@@ -173,8 +173,12 @@ async def test_a_representative_sees_neither_the_patients_own_bookings_nor_sensi
     await appointments.write(
         database, lambda transaction: [store.put(transaction, row, None) for row in bookings]
     )
-    for signer, count in ((guardian, 2), (ADA, 5)):
-        request = PatientRequest(patient=ADA, signer=signer, capacity="", is_registered=True, time_ms=0)
+    for signer, capacity, count in (
+        (guardian, "guardian", 2),
+        (guardian, "delegate", 1),
+        (ADA, "patient", 5),
+    ):
+        request = PatientRequest(patient=ADA, signer=signer, capacity=capacity, is_registered=True, time_ms=0)
         with database.read() as transaction:
             visible = calls.own_appointments(transaction, request)
         assert [entry.visit for entry in visible] == [booking.visit.hex() for booking in bookings[:count]]

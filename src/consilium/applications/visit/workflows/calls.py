@@ -12,6 +12,7 @@ from consilium.applications.visit.errors import BAD_APPOINTMENT
 from consilium.applications.visit.model.appointment import Appointment, Registration, Status
 from consilium.applications.visit.model.booking_note import Choice
 from consilium.applications.visit.workflows import appointments
+from consilium.contracts.api import representation
 from consilium.database import DatabaseTransaction
 
 PENDING_PER_PATIENT_MAX: Final = 16
@@ -86,9 +87,11 @@ def own_appointments(transaction: DatabaseTransaction, request: PatientRequest) 
 
 
 def _may_see(request: PatientRequest, appointment: Appointment) -> bool:
-    """A representative sees their own bookings, and the staff's bookings that are in the chart and not sensitive."""
+    """Let a representative see their own bookings, and a guardian also the staff's general ones in the chart."""
     if request.signer in (request.patient, appointment.booked_by):
         return True
+    if request.capacity != representation.GUARDIAN:  # A delegate may not read the chart.
+        return False
     description = f"{appointment.service.name}. {appointment.service.place}"
     is_general = not sensitive_terms.categories_in(description)
     is_staff_booking = bool(appointment.token) and appointment.booked_by is None
