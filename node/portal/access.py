@@ -94,6 +94,11 @@ def may_read_state(credentials: Credentials, key: bytes, state: StateReader) -> 
     if key.startswith(keys.DECISION):  # It concerns several patients, so only its reader sees it.
         decision = access.DECISIONS.decode(state.get(key) or b"")
         return caller is not None and caller in (decision.reader, decision.institution)
+    for patient in patients:
+        if (reader := invited_reader(credentials, patient, state)) and reader.is_fully_blocked(
+            state, patient
+        ):
+            return False  # A permit for a partner's hospital outlasts the block of one of its clinicians.
     visitor = visitor_of(credentials, state)
     if key.startswith(AUTHOR_PREFIXES) and caller is not None and caller != patients[0]:
         if visitor is None and not _acts_for(state, caller, patients[0], credentials):

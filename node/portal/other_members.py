@@ -22,7 +22,12 @@ from consilium.contracts.access import accounting, emergency
 from consilium.contracts.access.consent import EVERYBODY
 from consilium.contracts.access.decision import Question, decide
 from consilium.contracts.access.facts import gather
-from consilium.contracts.access.personal_denials import NO_CHART, OVERRIDING_BASES, blocked_compartments
+from consilium.contracts.access.personal_denials import (
+    NO_CHART,
+    OVERRIDING_BASES,
+    blocked_compartments,
+    denials_naming,
+)
 from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.compartments import is_general
 from consilium.contracts.kernel.operation import ID_BYTES
@@ -134,6 +139,10 @@ class Visitor(NamedTuple):
             for party in self.parties(state)
             for purpose in BLOCKED_PURPOSES
         ) or any(self.other_block(state, patient, purpose) for purpose in BLOCKED_PURPOSES)
+
+    def is_fully_blocked(self, state: StateReader, patient: bytes) -> bool:
+        """Return whether the patient has blocked the caller by name, and leaves them no records to read."""
+        return bool(denials_naming(state, self.caller, patient)) and not self.compartments(state, patient)
 
     def blocking(self, patients: Iterable[bytes], state: StateReader) -> list[bytes]:
         """Return those of the patients who have blocked the caller."""
@@ -269,6 +278,9 @@ class VisibleEvents:
         is_chart = self._subject is not None and self._index is not None
         readable = visitor.compartments(state, self._subject) if self._subject and is_chart else set()
         own_readable = visitor.own_compartments(state, self._subject) if self._subject and is_chart else set()
+        is_fully_blocked = bool(
+            visitor.is_invited and self._subject and visitor.is_fully_blocked(state, self._subject)
+        )
         blocks = cache(lambda subject: _is_patient(state, subject) and visitor.is_blocked(state, subject))
 
         def is_visible(event: Event) -> bool:
@@ -277,6 +289,10 @@ class VisibleEvents:
             if is_about_chart and self._index and self._index.concerns(event, compartments):
                 return True
             if visitor.is_invited:  # A new denial must reach the reader, so that an open chart closes.
+                if is_fully_blocked:
+                    return visitor.caller in event.subjects or (
+                        event.kind.startswith("consent.") and EVERYBODY in event.subjects
+                    )
                 names_reader = not {EVERYBODY, *parties}.isdisjoint(event.subjects)
                 return names_reader or event.kind.startswith(PERMISSION_EVENTS)
             concerns_member = event.kind.startswith(NETWORK_EVENTS) or any(

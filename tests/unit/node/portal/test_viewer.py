@@ -98,6 +98,20 @@ async def test_a_block_in_a_merged_account_applies_to_every_kind_of_reader(liste
     assert not await listener.allows(caller, "state.get", key=CHART)
 
 
+@pytest.mark.parametrize(("compartments", "is_allowed"), [(None, False), ([SENSITIVE], True)])
+async def test_a_blocked_relative_sees_the_ledger_only_while_she_may_read_some_records(
+    listener, compartments, is_allowed
+):
+    listener.world.ok(NORTH, listener.world.enrolment(AUNT, NORTH, "patient"))
+    listener.world.ok(PETRA, kit.granting("aunt", AUNT, purposes=["PATRQT"]))
+    block(listener, AUNT, compartments=compartments)
+    listener.world.ok(PETRA, care.appointing(PAUL))
+    kinds = {event.kind for event in await listener.events(AUNT, PETRA)}
+    assert kinds >= {"consent.granted"}
+    assert ("representation.appointed" in kinds) == is_allowed
+    assert await listener.allows(AUNT, "state.get", key=CHART) == is_allowed
+
+
 async def test_the_hosts_staff_work_without_the_database_and_are_logged_later(listener, monkeypatch):
     monkeypatch.setattr(lookups, "OUTAGE_S", 0)
     listener.database_error = Refused("database.unreachable")

@@ -23,13 +23,14 @@ from consilium.client import private_data
 from consilium.contracts.access import access, death
 from consilium.contracts.network import quotas, rules
 from consilium.contracts.people import credentials, foreign, identity, teams
+from consilium.contracts.records.records import PATIENTS
 from consilium.contracts.registry import SHARED, Registry
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt_format import NO_CHECKSUM, MerklePath, Receipt, VerdictStatement, encode_receipt
 from consilium.ledger.state import Overlay
 from consilium.ledger.validators import Validator, ValidatorSet
-from consilium.node.portal.access import Credentials, may_read_events
+from consilium.node.portal.access import Credentials, may_read_events, may_read_state
 from consilium.testkit import contracts as kit
 from consilium.testkit.contracts import DAY_MS, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, actor, granting, some
 from tests.unit.contracts import care
@@ -152,8 +153,10 @@ def test_a_foreign_reader_needs_a_consent_that_names_them_or_their_institution(w
     assert basis(world, compartment=kit.compartment_of(PAUL)) == "no-basis"
     assert quotas.ADDED.get(world.state, NETWORK.local_id).bytes > 0
 
+    assert may_read_state(caller, PATIENTS.key(PETRA.id), world.state)
     world.ok(PETRA, granting("block", READER, effect="deny"))
     assert basis(world) == "denied"
+    assert not may_read_state(caller, PATIENTS.key(PETRA.id), world.state)
     world.ok(PETRA, kit.revoking("block"), kit.revoking("hospital"))
     assert basis(world) == "no-basis"
     world.ok(PETRA, granting("person", READER))
