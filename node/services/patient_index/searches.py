@@ -63,7 +63,7 @@ class Searcher:
         return queries.encrypt_answer(key, self._grade(query, candidates))
 
     def _link_to_join(self, request: Search) -> Match | None:
-        """Return the link that a search names, if it is the asker's and the institution still holds its own account."""
+        """Return the link that a search names, if it is the requester's and this provider still holds the account."""
         link = matches.find(self.transaction, *request.linked_pair) if request.linked_pair else None
         if link is None or (link.state, link.member) != ("linked", self.member):
             return None

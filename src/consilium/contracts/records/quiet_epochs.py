@@ -1,4 +1,4 @@
-"""Mark the epochs that have received no record since somebody asked to erase them, from protocol version 10.
+"""Mark the epochs that have received no record since a request to erase them, from protocol version 10.
 
 A request that must wait sets the mark, and the next record in the epoch removes it. The ledger cannot search, so it
 needs the mark to know whether the erasure would destroy a record that is newer than the request.
