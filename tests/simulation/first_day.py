@@ -920,11 +920,12 @@ SCENARIOS = {
         a_merge_does_not_overrule_a_reviewer_of_another_merged_account,
         merged_accounts_at_both_hospitals_form_one_chart,
         merged_accounts_wait_for_a_reviewer_if_they_differ_or_the_reader_is_confidential,
+        # This scenario renews the treatments of all earlier patients, so add new ones after it.
+        a_treatment_is_renewed_during_a_stay_and_ends_after_it,
         merged_accounts_join_a_link_whose_accounts_share_no_search_key,
         merged_accounts_with_different_links_warn_until_a_reviewer_joins_them,
         merged_accounts_leave_no_review_when_the_merge_is_undone,
         merged_accounts_get_no_answer_about_an_account_that_the_hospital_no_longer_holds,
-        a_treatment_is_renewed_during_a_stay_and_ends_after_it,
     ),
 }
 
