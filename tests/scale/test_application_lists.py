@@ -239,6 +239,8 @@ def test_the_migration_makes_every_monitored_patient_due(monitoring):
             if "check_ms" in index.columns:
                 index.drop(transaction.connection)
         transaction.connection.exec_driver_sql(f"ALTER TABLE {devices.WATCHES.name} DROP COLUMN check_ms")
+        for column in ("former_zones", "unconfirmed_ms"):
+            transaction.connection.exec_driver_sql(f"ALTER TABLE {devices.DEVICES.name} DROP COLUMN {column}")
         set_version(transaction, devices.SCHEMA, 1)
     versions.upgrade(monitoring, devices.SCHEMA)
     with monitoring.read() as transaction:

@@ -138,6 +138,8 @@ def test_the_migration_and_a_restore_order_the_list(store):
             assign(transaction, number, NOW_MS - number)
         alerts.create_manual_alert(transaction, patient(1), "heart", NOW_MS)
         schema.LIST_ORDER.drop(transaction.connection)
+        for column in ("former_zones", "unconfirmed_ms"):
+            transaction.connection.exec_driver_sql(f"ALTER TABLE {schema.DEVICES.name} DROP COLUMN {column}")
         transaction.next_number(list_order.LISTED_COUNTER, -3)
         transaction.execute(STORES.update().where(STORES.c.name == "devices").values(version=2))
     versions.upgrade(store, schema.SCHEMA)

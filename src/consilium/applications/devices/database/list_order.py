@@ -17,6 +17,7 @@ from consilium.applications.devices.database.sql import sa, tables
 if TYPE_CHECKING:
     from consilium.database import DatabaseTransaction, PatientRef
 
+DEVICES_PER_PAGE: Final = 500
 LISTED_COUNTER: Final = "devices.listed"
 """The counter of the rows that have a `quiet_ms`. The other devices are not in the list."""
 
@@ -56,8 +57,12 @@ def rebuild(transaction: DatabaseTransaction) -> None:
     transaction.execute(tables.LIST_ORDER.delete())
     if listed_count := transaction.counter_value(LISTED_COUNTER):
         transaction.next_number(LISTED_COUNTER, -listed_count)
-    for rows in transaction.pages(tables.DEVICES):
-        update(transaction, [row.id for row in rows])
+    # A migration calls this before the table has its newer columns, so the query names only the id.
+    query = sa.select(tables.DEVICES.c.id).order_by(tables.DEVICES.c.id).limit(DEVICES_PER_PAGE)
+    device_ids = transaction.execute(query).scalars().all()
+    while device_ids:
+        update(transaction, device_ids)
+        device_ids = transaction.execute(query.where(tables.DEVICES.c.id > device_ids[-1])).scalars().all()
 
 
 def first_settled(

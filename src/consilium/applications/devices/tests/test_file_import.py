@@ -45,6 +45,7 @@ def test_an_export_is_imported_in_the_time_zone_of_its_device(tmp_path):
     assert first["taken_ms"] == datetime(2023, 11, 12, 21, tzinfo=UTC).timestamp() * 1000
     assert (low["values"][0]["number"], low["values"][0]["bound"]) == (None, "<")
     assert run("zone", "S1", "institution")["zone"] is None
+    assert run("confirm") == run("confirm", "S1") == {"confirmed": 0, "taken_up": 0}
     assert run("zone", "S1", "Mars/Base", status=2)["error"]["code"] == "cli.bad_value"
 
 
