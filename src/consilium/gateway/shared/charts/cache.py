@@ -56,7 +56,7 @@ class _CachedChart:
     is_behind: bool
     """Whether newer records may be missing from the chart."""
     has_news: bool = False
-    """Whether an event has announced changes since the chart was read."""
+    """Whether an event has announced changes since the chart was read, or events stopped while it was behind."""
     is_listed: bool = True
     """Whether `opened` returns the chart. It does not if only a subscription or a hidden id has opened the chart."""
     resource_ids: Sequence[str] = ()
@@ -150,8 +150,10 @@ class OpenCharts:
             self._polls.count_request(key)
             cached_chart.is_listed |= _lists_charts(requester)
             is_shown_early = requester.accepts_incomplete and cached_chart.read.chart.is_loading
-            needs_update = cached_chart.has_news if is_shown_early else cached_chart.is_behind
-            if cached_chart.read.serves(requester) and not (needs_update and self.is_receiving_events):
+            # Without events, a chart stays behind other institutions' records, but can still gain the own ones.
+            can_catch_up = self.is_receiving_events and not is_shown_early
+            needs_update = cached_chart.is_behind if can_catch_up else cached_chart.has_news
+            if cached_chart.read.serves(requester) and not needs_update:
                 return _logged(cached_chart.read).chart
         elif not requester.is_patient_app:  # The patient has allowed such an application to read unattended.
             self._polls.reject_polling(key)
@@ -463,6 +465,7 @@ class OpenCharts:
         """Keep only the institution's own records, because revocations can no longer be detected."""
         self._computations.close_all()
         for key, cached_chart in list(self._charts_by_key.items()):
+            cached_chart.has_news |= cached_chart.is_behind  # It may also lack own records.
             own_chart = cached_chart.read.without_others()
             if own_chart is None:
                 self._evict(key)

@@ -335,6 +335,34 @@ async def test_external_records_do_not_open_without_revocation_events(care: Memo
     assert await code_of(charts.open(asker, care.petra.identity)) == "gateway.unreachable"
 
 
+@pytest.mark.parametrize("is_announced_first", [True, False])
+async def test_an_open_chart_gains_the_newest_own_record_during_an_outage(
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch, is_announced_first: bool
+) -> None:
+    async def read_own(requester, patient, record_ids):
+        return [
+            await open_own(care.north, own_id, await care.north.state(RECORDS, own_id))
+            for own_id in record_ids
+        ]
+
+    monkeypatch.setattr(chart_records, "_read_own", read_own)
+    await record(care, care.petra)
+    charts, requester = charts_of(care), FhirRequester(care.north)
+    await charts.open(requester, care.petra.identity)
+    await record(care, care.petra, "Observation")
+    if is_announced_first:
+        charts.mark_outdated(care.petra.identity)
+    charts.is_receiving_events = False
+    charts.close_others()
+    if not is_announced_first:
+        charts.mark_outdated(care.petra.identity)
+    chart = await charts.open(requester, care.petra.identity)
+    assert [entry.type for entry in chart] == ["Patient", "Condition", "Observation"]
+    call_count = len(care.rpc.calls)
+    await charts.open(requester, care.petra.identity)
+    assert len(care.rpc.calls) == call_count
+
+
 async def test_a_practitioner_can_read_under_a_consent_given_to_the_employer(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     await permit(care, care.petra)
