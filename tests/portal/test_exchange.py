@@ -236,6 +236,11 @@ async def change_her_mind(visitor: Visitor, north: Session, ilse: Session) -> No
     await page.get_by_text("are hidden. To undo that").wait_for()
     await expect(page.get_by_role("button", name="Unlink")).to_have_count(0)
     await visitor.look("exchange-hidden")
+    await page.evaluate("location.hash = '#/erase'")
+    await page.get_by_role("button", name="Erase everything").click()
+    await page.get_by_role("dialog").get_by_text("ask the other hospitals to repeat it").wait_for()
+    await page.get_by_role("button", name="Cancel").click()
+    await page.evaluate("location.hash = '#/sharing'")
 
 
 async def test_reception_a_doctor_a_reviewer_and_a_patient_use_the_exchange(

@@ -17,6 +17,7 @@ from consilium import sdk
 from consilium.applications.prescription.tests import messages as orders, simulation as prescriptions
 from consilium.client.discovery import messages
 from consilium.client.discovery.calls import Members
+from consilium.client.operations.charts.charts import person_of
 from consilium.client.operations.consent import sharing
 from consilium.client.operations.records.records import general_compartment
 from consilium.client.wallet import Wallet
@@ -375,7 +376,8 @@ async def a_restore_and_an_erasure_leave_the_other_links_working(region):
     await operations.Restore(SOUTH).run(region.world)
     await region.admit(lucia, North="")
     assert await region.allergies(NORTH, lucia) == ["Latex", "Penicillin"]
-    await sdk.erasure.request(region.own_session(EAST, lucia), "consent-withdrawn")
+    result = await sdk.erasure.request(region.own_session(EAST, lucia), "consent-withdrawn")
+    assert set(result.linked_accounts) == {region.account(hospital, lucia) for hospital in (NORTH, SOUTH)}
     await region.wait(20)
     assert (await region.allergies(NORTH, lucia), region.states(NORTH, lucia)) == (["Penicillin"], ["linked"])
 
@@ -520,6 +522,8 @@ async def a_link_to_a_confidential_provider_is_not_among_her_general_records(reg
         region.member(SOUTH).session.identity: False,
         region.member(EAST).session.identity: True,
     }
+    person = await person_of(region.own_session(NORTH, irma))
+    assert set(person.accounts) == {region.account(hospital, irma) for hospital in HOSPITALS}
 
 
 async def a_link_does_not_make_either_hospital_classify_her_chart_again(region):

@@ -32,13 +32,19 @@ async function otherAccounts(session: Session): Promise<{ accounts: string[]; is
   return { accounts: [...new Set([...linked, ...merged.map(({ account }) => account)])], isComplete };
 }
 
+/** Returns whether providers may have linked the account. No wallet derives those links, and only a block passes through them. */
+async function mayHaveProviderLinks(session: Session): Promise<boolean> {
+  return Boolean(await session.state("sharing_rule").catch(() => true));
+}
+
 /** Renders the warning. A representative's wallet and a recovered wallet cannot find every link, so they get a general one. */
 export async function linkedAccountsWarning(session: Session, patient: string, action: "block" | "erase" | "withhold", coveredIds: string[] = []): Promise<unknown> {
   const { accounts: allAccounts = [], isComplete = false } = (patient === session.identity && (await otherAccounts(session).catch(() => null))) || {};
   const accounts = allAccounts.filter((account) => !coveredIds.includes(account));
+  const providers = action !== "block" && (await mayHaveProviderLinks(session)) ? html`<p class="provider-links"><b>${t("linked.providers")}</b></p>` : nothing;
   if (accounts.length) {
-    return html`<p class="linked-accounts"><b>${t(`linked.${action}`)}</b>${accounts.map((account) => html` <span class="code">${account}</span>`)}</p>`;
+    return html`<p class="linked-accounts"><b>${t(`linked.${action}`)}</b>${accounts.map((account) => html` <span class="code">${account}</span>`)}</p>${providers}`;
   }
   const findsAllLinks = isComplete && identityOf(session.wallet.signingKey) === patient;
-  return findsAllLinks ? nothing : html`<p class="soft">${t("linked.unknown")}</p>`;
+  return findsAllLinks || providers !== nothing ? providers : html`<p class="soft">${t("linked.unknown")}</p>`;
 }

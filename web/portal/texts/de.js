@@ -192,6 +192,7 @@ export default {
   "linked.block": "Das Portal kann in Ihren verknüpften Konten niemanden sperren. Öffnen Sie jedes mit seinem Schlüssel, und wiederholen Sie die Sperre dort:",
   "linked.erase": "In Ihren verknüpften Konten wird nichts gelöscht. Öffnen Sie jedes mit seinem Schlüssel, und wiederholen Sie die Löschung dort:",
   "linked.withhold": "Dies gilt nicht für diese anderen Konten. Öffnen Sie jedes mit seinem eigenen Schlüssel, und wiederholen Sie den Schritt dort:",
+  "linked.providers": "Jedes Krankenhaus, das Sie aufgenommen hat, führt ein eigenes Konto für Sie. Dieser Schritt gilt nur für dieses Konto. Bitten Sie deshalb die anderen Krankenhäuser, ihn zu wiederholen.",
   "linked.unknown": "Falls dieses Konto mit einem anderen verknüpft ist, wiederholen Sie diesen Schritt dort.",
   "erase.sure": "Was das bedeutet",
   "erase.whose": "Sie löschen Daten von: {name}",

@@ -192,6 +192,7 @@ export default {
   "linked.block": "The portal cannot block anyone in your linked accounts. Open each of them with its own key, and repeat the block there:",
   "linked.erase": "This erases nothing in your linked accounts. Open each of them with its own key, and repeat the erasure there:",
   "linked.withhold": "This does not cover these other accounts. Open each of them with its own key, and repeat this step there:",
+  "linked.providers": "Each hospital that has registered you keeps its own account for you. This step covers only this account, so ask the other hospitals to repeat it.",
   "linked.unknown": "If this account is linked to another one, repeat this step there.",
   "erase.sure": "What this means",
   "erase.whose": "You are about to erase the records of: {name}",

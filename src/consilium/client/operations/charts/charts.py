@@ -30,6 +30,7 @@ from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import access
+from consilium.contracts.people import choices
 from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import identity_of
@@ -485,7 +486,8 @@ async def _read_account(
 async def person_of(session: Session, *other_wallets: Wallet) -> linking.Person:
     """Return the accounts of the session's patient. An erasure or a denial reaches only the account that signs it.
 
-    Call this before an erasure, because the erasure also removes the account's links.
+    Call this before an erasure, because the erasure also removes the account's links. If the members have chosen a
+    default for sharing, this reads her chart, because only the chart has the links that her providers have made.
 
     Args:
         other_wallets: The wallets of linked accounts, whose own links are then followed too.
@@ -499,11 +501,30 @@ async def person_of(session: Session, *other_wallets: Wallet) -> linking.Person:
         if account not in wallets:
             return None
         try:
-            return [link.account for link in await links_in(session, wallets[account], [session.rpc])]
+            links = await links_in(session, wallets[account], [session.rpc])
+            return [*(link.account for link in links), *await _provider_links(session, wallets[account])]
         except Refused:
             return None
 
     return await linking.accounts_of(session.identity, linked_accounts)
+
+
+async def _provider_links(session: Session, wallet: Wallet) -> list[bytes]:
+    """Return the accounts that providers have linked to a wallet's account. Such a link can be a sensitive record."""
+    if await session.state(choices.RULE) is None:
+        return []
+    lines = await records_of(session.rpc, wallet.identity)
+    single_record_ids = [line.record for line in lines if line.visible and line.count == 1]
+    if not single_record_ids:
+        return []
+    return [
+        link.other
+        async for slice_ in read_records(
+            linking.as_patient(session, wallet), [session.rpc], "PATRQT", single_record_ids, BY_HAND
+        )
+        for link in await linking.found(session, slice_.opened)
+        if link.stands and link.link.is_by_providers
+    ]
 
 
 async def links_in(
