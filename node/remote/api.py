@@ -106,9 +106,6 @@ class RemoteApi:
         """See `NodeApi.status`. The height and the time come from the newest verified header."""
         validators, (is_healthy, reason) = self._validators, self.healthy()
         reported, tip = validators.usable()[0].status, validators.tip
-        is_outage = all(
-            listener.problem or listener.status.get("outage_since_ms") for listener in validators.listeners
-        )
         return {
             "validators": [],
             **{name: reported[name] for name in NETWORK_SECTIONS if name in reported},
@@ -123,7 +120,7 @@ class RemoteApi:
             "certified_height": max(0, tip.height - 1),
             "tip_time_ms": tip.time_ms,
             "tip_is_empty": reported.get("height") != tip.height or bool(reported.get("tip_is_empty")),
-            "outage_since_ms": tip.time_ms if is_outage else None,
+            "outage_since_ms": tip.time_ms if self._is_outage() else None,
             "clock": {"time_ms": self._clock()},
             "peers": [],
             "listeners": [
@@ -146,9 +143,17 @@ class RemoteApi:
         problems = [f"{listener.url}: {listener.problem}" for listener in listeners if listener.problem]
         if len(problems) == len(listeners):
             return False, f"no validator can be used: {'; '.join(problems)}"
+        if self._is_outage():
+            return False, "; ".join(["the validators are waiting for a quorum", *problems])
         if self._clock() - self._validators.tip.time_ms > STALE_TIP_MS:
             return False, STALE
         return True, "; ".join(problems)
+
+    def _is_outage(self) -> bool:
+        return all(
+            listener.problem or listener.status.get("outage_since_ms")
+            for listener in self._validators.listeners
+        )
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         """See `NodeApi.state`."""

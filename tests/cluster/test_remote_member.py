@@ -3,6 +3,7 @@
 import asyncio
 import json
 import shutil
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,10 +12,12 @@ from consilium.applications.claims.tests.draft_fixtures import finish_encounter
 from consilium.applications.claims.tests.gateways import APP, ok
 from consilium.applications.claims.tests.routes_fhir_fixtures import SUBMIT, claim, item
 from consilium.applications.claims.tests.x12_messages import DAY, PLAN, TODAY
+from consilium.cli.doctor import sharing
 from consilium.client.custody import institutions
 from consilium.client.operations.charts import openings, patient_data
 from consilium.client.rpc import RpcClient
 from consilium.client.wallet import Wallet
+from consilium.config.layout import node_config
 from consilium.database import open_database
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.ports import Reservation
@@ -42,6 +45,12 @@ async def stored_sections(patient, institution):
     """Return the sections of the patient's export that an institution fills, or None if it does not answer."""
     data_items = (await patient_data.data_of(patient)).items.get(institution)
     return None if data_items is None else [data_item.section for data_item in data_items]
+
+
+def sharing_warnings(folder, institution):
+    """Return what `doctor` says about permits and treatments, which a remote member cannot list."""
+    node = SimpleNamespace(config=node_config(folder), status={"institution": institution.hex()})
+    return sharing.warnings(node)
 
 
 async def test_a_remote_insurer_pays_claims_and_keeps_its_duties(tmp_path):
@@ -109,6 +118,7 @@ async def follow_the_claims(desk, clinic_gateway, insurer):
         payer_id = insurer.session.identity
         await insurer.catch_up()
         assert "first backup" in await insurer.type(page.FINISH)
+        assert await asyncio.to_thread(sharing_warnings, insurer.node, payer_id) == []
         payer = await gateway.service(*PAYER_PERMISSIONS)
         ok(await payer.post(f"{APP}/plans", PLAN))
         ada, ada_card = await insure(cluster, payer, "Ada")
@@ -142,7 +152,7 @@ async def follow_the_claims(desk, clinic_gateway, insurer):
     assert list((await patient_data.disclosures_of(bea)).errors) == [payer_id]
     shutil.rmtree(insurer.node)
     await sdk.erasure.request(bea, "consent-withdrawn")
-    await insurer.type(page.RESTORE)
+    assert "Start the gateway" in await insurer.type(page.RESTORE)
     async with insurer.gateway() as gateway:
         assert await LOCAL_POLL.poll(lambda: stored_sections(bea, payer_id), [].__eq__) == []
         assert await stored_sections(ada, payer_id) == []

@@ -29,9 +29,14 @@ RPC_TIMEOUT_S: Final = 10.0
 
 
 def warnings(node: ExaminedNode) -> list[str]:
-    """Return a message for each such permit and treatment. A stopped node has none, because this needs the ledger."""
+    """Return a message for each such permit and treatment. A stopped node has none, because this needs the ledger.
+
+    Nor has a remote member, which manages no accounts.
+    """
     with suppress(Refused, OSError):  # A finding already reports a configuration that cannot be read.
-        if node.status is not None and node.status.get("institution") and wallet_path(node.config).exists():
+        if node.status is None or node.config.node.is_remote:
+            return []
+        if node.status.get("institution") and wallet_path(node.config).exists():
             return asyncio.run(_examine(node, bytes.fromhex(node.status["institution"])))
     return []
 

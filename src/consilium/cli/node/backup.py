@@ -298,9 +298,8 @@ def restore(
             restore_result = restorer.restore_all(folder, changes, keeps_database=keep_database)
         else:
             restore_result = restorer.restore_section(config, Section[only.name])
-    return Answer(
-        {"folder": str(folder), **restore_result}, "\n".join(_restore_lines(folder, restore_result))
-    )
+    lines = _restore_lines(folder, restore_result, is_remote=node_config(folder).node.is_remote)
+    return Answer({"folder": str(folder), **restore_result}, "\n".join(lines))
 
 
 @app.command("missing", epilog=example("consilium backup missing ./node"))
@@ -466,7 +465,7 @@ def _open_repository(
         yield Repository(backup_target, keys)
 
 
-def _restore_lines(folder: Path, restore_result: dict[str, Any]) -> Iterator[str]:
+def _restore_lines(folder: Path, restore_result: dict[str, Any], *, is_remote: bool) -> Iterator[str]:
     yield f"Restored {folder} from backup {restore_result['backup']}, taken {when(restore_result['time_ms'])}."
     if (journal := restore_result["journal"]) is not None and journal["complete"]:
         yield (
@@ -488,11 +487,15 @@ def _restore_lines(folder: Path, restore_result: dict[str, Any]) -> Iterator[str
             f"Work after {when(restore_result['time_ms'])} may be lost. Ask senders to resend their later messages "
             "and readings, and staff to check their later drafts and device assignments."
         )
-    yield (
-        "Start the node. It catches up, applies the ledger's erasures, and compares its stores with the ledger. Then "
-        f"run `consilium backup missing {folder}`, which names any lost records, claims, lots and prescriptions and "
-        "says how to get them back. Finally, create a new backup."
-    )
+    if is_remote:
+        yield "Start the gateway. It repeats the later erasures, and fetches the later claims."
+    else:
+        yield (
+            "Start the node. It catches up, applies the ledger's erasures, and compares its stores with the ledger. "
+            f"Then run `consilium backup missing {folder}`, which names any lost records, claims, lots and "
+            "prescriptions and says how to get them back."
+        )
+    yield f"Finally, create a new backup with `consilium backup create {folder} --verify`."
 
 
 def missing_lines(missing_digests: list[str]) -> Iterator[str]:
