@@ -46,13 +46,16 @@ def apply(
 def differences(node_folder: Path) -> list[str]:
     """Return a sentence for each difference between a member and the file that was last applied to it.
 
-    The list is empty if no file was ever applied. This blocks, and runs its own event loop.
+    An outage is not a difference. The list is empty if no file was ever applied. This blocks, and runs its own event
+    loop.
 
     Raises:
         Refused: If that file is missing or cannot be applied.
     """
-    record = read_record(node_folder)
-    return [] if record is None else plan(read_member(Path(record.file), node_folder)).differences
+    if (record := read_record(node_folder)) is None:
+        return []
+    outcome = plan(read_member(Path(record.file), node_folder))
+    return [difference for difference in outcome.differences if difference != outcome.outage]
 
 
 def _run_steps(

@@ -47,6 +47,7 @@ class Outcome:
         kept: The differences that stay, because `apply` removes nothing unless it is told to.
         notes: Advice that is no difference.
         completed_stages: The stages that a waiting command has completed in its earlier passes.
+        outage: The sentence in `waiting` that says that the network does not work, if there is one.
     """
 
     folder: str = ""
@@ -58,6 +59,7 @@ class Outcome:
     notes: list[str] = field(default_factory=list)
     completed_stages: set[Stage] = field(default_factory=set)
     is_backup_postponed: bool = False
+    outage: str | None = None
 
     @property
     def differences(self) -> list[str]:

@@ -3,6 +3,7 @@
 import json
 import sys
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from typer.testing import CliRunner
@@ -11,6 +12,7 @@ from consilium.cli.doctor import pilot
 from consilium.cli.main import app
 from consilium.cli.member.differences import differences
 from consilium.cli.member.run import Run
+from consilium.cli.member.steps import network
 from consilium.client.wallet import Wallet
 from consilium.config.layout import node_config
 from consilium.config.loader import Peer
@@ -265,6 +267,14 @@ def test_doctor_reports_a_change_by_hand_until_apply_undoes_it(file):
     assert (finding.code, finding.detail) == ("config.differs", "Give omar the role clinician.")
     run("apply", file)
     assert list(pilot.member_file(node)) == []
+
+
+def test_doctor_does_not_report_an_outage_as_a_difference(file, monkeypatch):
+    settle(file)
+    status = {"healthy": False, "height": 38, "reason": "waiting for North"}
+    monkeypatch.setattr(network, "target", lambda _: SimpleNamespace(status=AsyncMock(return_value=status)))
+    assert "waiting for North" in run("plan", file)["waiting"][0]["text"]
+    assert differences(file.with_name("node")) == []
 
 
 def test_a_late_mistake_prevents_the_earlier_changes(file):

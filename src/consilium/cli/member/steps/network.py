@@ -216,10 +216,10 @@ def connect(run: Run) -> None:
         return run.wait("node", stopped_text)
     if not status["healthy"] or not status["height"]:
         reason = status.get("reason") or "the network has no block yet"
-        return run.wait(
-            "member",
-            f"Enrolling staff and registering keys need a working network, but the node reports: {reason}.",
+        run.outcome.outage = (
+            f"Enrolling staff and registering keys need a working network, but the node reports: {reason}."
         )
+        return run.wait("member", run.outcome.outage)
     if run.on_ledger(lambda session: session.state(IDENTITIES, session.identity)) is None:
         return run.wait(
             "vote", "The members must vote to admit the institution: see `consilium governance list`."
