@@ -26,7 +26,7 @@ class Hospital:
     async def approve(self, *words):
         """Run a command that awaits the operators, let both approve, and return the request that they saw."""
         await self.desk.refused("operators.approval_needed", *words)
-        listing = await self.desk.run("operators", "list", "--node", self.node, "--institution", self.id)
+        listing = await self.desk.run("operators", "list", "--node", self.node)
         (request,) = listing["requests"]
         for name in OPERATORS:
             await self.desk.run("operators", "approve", request["request"], *self.desk.by(name))

@@ -143,10 +143,19 @@ async def propose(session: Session, institution_id: InstitutionOption, new_opera
     return Answer(json_output, f"proposal {proposal_id.hex()} is {tally.outcome}")
 
 
-@app.command("list", epilog=example("consilium operators list --node demo/node-0 --institution 9f3e…"))
+@app.command("list", epilog=example("consilium operators list --node demo/node-0"))
 @unsigned
-async def list_(session: Session, institution_id: InstitutionOption) -> Answer:
+async def list_(
+    session: Session,
+    institution_id: Annotated[
+        bytes | None,
+        option("--institution ID", "The institution.", parser=identity_id, show_default="the node's"),
+    ] = None,
+) -> Answer:
     """List an institution's operators, and the votes and key changes that await their approval."""
+    institution_id = institution_id or bytes.fromhex((await session.rpc.status())["institution"] or "")
+    if not institution_id:
+        raise typer.BadParameter("this node belongs to no institution, so give --institution")
     current_list = await operators.declared(session, institution_id)
     keys = [] if current_list is None else [operator.key.hex() for operator in current_list.operators]
     pending_requests = await operators.requests(session, institution_id)
