@@ -63,6 +63,18 @@ async def test_a_contact_has_a_telephone_number_that_is_sent_in_parts(sources, r
     assert [phone["value"] for phone in contact["telecom"]] == ["617 5550101", "+1 617 5550102 ext. 44"]
 
 
+async def test_a_patient_has_the_telephone_numbers_that_are_sent_in_parts(sources, route):
+    phones = "^PRN^PH^^1^617^5550101^44~^PRN^CP^^^^^^^^^6175550102|^WPN^FX^^^617^5550103"
+    message = hl7("ADT^A04", 8).replace("|19810412|F", f"|19810412|F|||||{phones}")
+    await contacts_after(sources, route, message)
+    ((_, patient),) = await sources.chart("Patient")
+    assert patient["telecom"] == [
+        {"system": "phone", "value": "+1 617 5550101 ext. 44", "use": "home"},
+        {"system": "phone", "value": "6175550102", "use": "home"},
+        {"system": "fax", "value": "617 5550103", "use": "work"},
+    ]
+
+
 async def test_a_message_without_a_next_of_kin_keeps_the_contact(sources, route):
     contacts = await contacts_after(sources, route, hl7("ADT^A04", 8, HUSBAND))
     later_messages = hl7("ADT^A08", 9), hl7("ADT^A08", 10, "NK1|1"), report(11, "F", {"2823-3": 4.1})

@@ -6,7 +6,7 @@ Sources: HL7 v2.5.1 chapter 3 (PID, NK1); FHIR R4 patient.html.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from consilium.formats.patient_numbers import PID_19_SYSTEM, numbers_of_patient, unstated_number
@@ -33,6 +33,8 @@ _NAME_USES: Final = {
     "B": "old",
     "A": "anonymous",
 }
+_EQUIPMENT: Final = {"FX": "fax", "BP": "pager"}
+"""The devices of table 0202 at which nobody answers a call."""
 _CDC_CODE: Final = re.compile(r"[12][0-9]{3}-[0-9]")
 _CDC_SYSTEMS: Final = ("CDCREC", "HL70005", "HL70189")
 _ETHNIC_GROUPS: Final = {"H": ("2135-2", "Hispanic or Latino"), "N": ("2186-5", "Not Hispanic or Latino")}
@@ -61,7 +63,7 @@ def patient(pid: Segment, numbers: Sequence[Json], next_of_kin: Sequence[Segment
         extension=present(_origin(pid, 10, origins.RACE), _origin(pid, 22, origins.ETHNICITY)),
         identifier=[*numbers, *_national_number(pid, numbers)],
         name=each(_name, pid, 5),
-        telecom=_phones(pid, _whole_number, home_field=13, work_field=14),
+        telecom=_phones(pid, home_field=13, work_field=14),
         gender=lookup(pid, 8, _GENDERS),
         birthDate=day(pid, 7),
         deceasedDateTime=death_time,
@@ -116,33 +118,32 @@ def _contact(nk1: Segment) -> Json | None:
     return without_empty(
         relationship=present(concept(nk1, 3), concept(nk1, 7)),
         name=_name(nk1, 2, 1),
-        telecom=_phones(nk1, _contacts_number, home_field=5, work_field=6),
+        telecom=_phones(nk1, home_field=5, work_field=6),
         address=_address(nk1, 4, 1),
         gender=lookup(nk1, 15, _GENDERS),
         period=without_empty(start=None if is_reversed else moment(nk1, 8), end=moment(nk1, 9)),
     )
 
 
-def _phones(
-    segment: Segment, read_number: Callable[[Segment, int, int], str], *, home_field: int, work_field: int
-) -> list[Json]:
+def _phones(segment: Segment, *, home_field: int, work_field: int) -> list[Json]:
     return [
-        {"system": "phone", "value": phone_number, "use": use}
+        {
+            "system": _EQUIPMENT.get(segment.peek(field, 3, repetition).upper(), "phone"),
+            "value": phone_number,
+            "use": use,
+        }
         for field, use in ((home_field, "home"), (work_field, "work"))
         for repetition in segment.repetitions(field)
-        if (phone_number := read_number(segment, field, repetition))
+        if (phone_number := _phone_number(segment, field, repetition))
     ]
 
 
-def _whole_number(segment: Segment, field: int, repetition: int) -> str:
-    return segment.text(field, 1, repetition) or segment.text(field, 12, repetition)
-
-
-def _contacts_number(nk1: Segment, field: int, repetition: int) -> str:
+def _phone_number(segment: Segment, field: int, repetition: int) -> str:
     """Return a telephone number, which HL7 v2.5 splits into a country code, area code, local number and extension."""
-    if (whole_number := _whole_number(nk1, field, repetition)) or not nk1.peek(field, 7, repetition):
+    whole_number = segment.text(field, 1, repetition) or segment.text(field, 12, repetition)
+    if whole_number or not segment.peek(field, 7, repetition):
         return whole_number
-    country, area, local_number, extension = (nk1.text(field, part, repetition) for part in (5, 6, 7, 8))
+    country, area, local_number, extension = (segment.text(field, part, repetition) for part in (5, 6, 7, 8))
     return " ".join(
         present(country and f"+{country.lstrip('+')}", area, local_number, extension and f"ext. {extension}")
     )
