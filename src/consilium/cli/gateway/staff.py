@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identity_id
+from consilium.appkit.cli.inputs import identity_id, open_wallet, passphrase
 from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
@@ -21,6 +21,7 @@ from consilium.cli.context.nodes import config_of
 from consilium.cli.gateway.database import database_of, listing_of, require_in_backup
 from consilium.cli.gateway.roles import SubjectArgument, application_roles, explain
 from consilium.cli.identity.staff import note_name
+from consilium.client import wallet as wallets
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.people import identity
@@ -144,6 +145,52 @@ def set_roles(
         },
         f"{subject} has {', '.join(descriptions) or 'no role'}",
     )
+
+
+@app.command(
+    "wallet", epilog=example("consilium gateway staff wallet grace --out grace.wallet --node demo/node-1")
+)
+@signed(by=institution)
+async def create_wallet(
+    session: Session,
+    chosen: Node,
+    subject: SubjectArgument,
+    out: Annotated[Path, option("--out FILE", "The new wallet's file. Its owner chooses the passphrase.")],
+    new_passphrase_file: Annotated[
+        Path | None, option("--new-passphrase-file FILE", "A file with the new wallet's passphrase.")
+    ] = None,
+) -> Answer:
+    """Give a staff member whom the gateway enrolled a personal wallet, for prescriptions and emergency access.
+
+    Their id stays the same, and with it their roles, their inbox and any patient's block. If the command is
+    interrupted, repeat it with the same file.
+    """
+    from consilium.gateway.protocols.smart.staff_keys import add_personal_key
+
+    def load_person() -> Person | None:
+        with _open_logins(config_of(chosen).folder, session.wallet) as store:
+            return store.person(subject)
+
+    if (person := await asyncio.to_thread(load_person)) is None:
+        raise Refused("smart.unknown_person", f"the gateway has no login named {subject}")
+    wallet = await asyncio.to_thread(_saved_wallet, person, out, new_passphrase_file)
+    await add_personal_key(session, person, wallet)
+    practitioner = person.practitioner.hex()
+    return Answer(
+        {"subject": subject, "practitioner": practitioner, "key": wallet.signing.public.hex()},
+        f"{out} now signs for {subject}, whose id is {practitioner}.",
+    )
+
+
+def _saved_wallet(person: Person, path: Path, passphrase_file: Path | None) -> Wallet:
+    """Save a new wallet for a person, or open the one that an interrupted run has saved. This blocks."""
+    if path.exists():
+        if (wallet := open_wallet(path, passphrase_file)).identity != person.practitioner:
+            raise Refused("wallet.exists", f"{path} belongs to someone other than {person.subject}")
+        return wallet
+    wallet = Wallet.create(person.name or person.subject, "practitioner").speaking_for(person.practitioner)
+    wallets.save(wallet, path, passphrase(passphrase_file, f"the new wallet {path}", confirm=True))
+    return wallet
 
 
 @app.command(

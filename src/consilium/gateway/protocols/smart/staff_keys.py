@@ -7,6 +7,7 @@ does the standby key, which a practitioner with a personal wallet can authorise 
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from consilium.client.crypto import boxes
@@ -45,6 +46,22 @@ async def valid_wallet(institution: Session, person: Person) -> Wallet | None:
     return next((wallet for wallet in wallets if wallet.signing.public in current_keys), None)
 
 
+async def add_personal_key(institution: Session, person: Person, personal_wallet: Wallet) -> None:
+    """Let a personal wallet sign for a staff member, whose id stays the same. It is idempotent.
+
+    Raises:
+        Refused: `identity.key_not_authorised` if the endpoint has no key for the person, and the ledger's errors.
+    """
+    if personal_wallet.signing.public in (await institution.identity_of(person.practitioner)).keys:
+        return
+    if (stored_wallet := await valid_wallet(institution, person)) is None:
+        raise Refused(
+            "identity.key_not_authorised",
+            f"the gateway has no key for {person.subject}; use `consilium keys add` with their first wallet",
+        )
+    await identity.add_key(_session_of(institution, person.practitioner, stored_wallet), personal_wallet)
+
+
 async def renew_keys(institution: Session, person: Person) -> None:
     """End a staff member's sessions, and replace the permanent keys that the endpoint has. It is idempotent.
 
@@ -75,17 +92,7 @@ async def _replace(
     institution: Session, practitioner: bytes, wallets: list[Wallet], current_keys: list[bytes]
 ) -> None:
     """Add the last wallet's key to the practitioner's identity, and revoke the other `current_keys`."""
-
-    def session_of(wallet: Wallet) -> Session:
-        return Session(
-            institution.rpc,
-            institution.genesis,
-            wallet,
-            clock_ms=lambda: institution.clock_ms,
-            sender=practitioner,
-            certified=True,
-        )
-
+    session_of = partial(_session_of, institution, practitioner)
     newest_wallet = wallets[-1]
     if newest_wallet.signing.public not in current_keys:
         authorised_wallet = next(
@@ -104,3 +111,14 @@ async def _replace(
     for key in current_keys:
         if key != newest_wallet.signing.public:
             await identity.revoke_key(session_of(newest_wallet), key)
+
+
+def _session_of(institution: Session, practitioner: bytes, wallet: Wallet) -> Session:
+    return Session(
+        institution.rpc,
+        institution.genesis,
+        wallet,
+        clock_ms=lambda: institution.clock_ms,
+        sender=practitioner,
+        certified=True,
+    )
