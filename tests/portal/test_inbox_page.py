@@ -1,5 +1,6 @@
 """A doctor works through a full inbox without leaving its page."""
 
+import asyncio
 import base64
 import re
 from datetime import datetime
@@ -165,6 +166,21 @@ async def survive_an_outage(inbox):
     inbox.visitor.complaints[:] = [text for text in inbox.visitor.complaints if "ERR_FAILED" not in text]
 
 
+async def type_before_the_draft_has_loaded(inbox, text):
+    page, has_typed = inbox.page, asyncio.Event()
+
+    async def delay(route):
+        await has_typed.wait()
+        await route.continue_()
+
+    await page.route("**/staff/unfinished/*", delay, times=1)
+    await page.keyboard.press("n")
+    await page.keyboard.type(text)
+    await inbox.acknowledge()
+    await expect(inbox.problem).to_contain_text("Your note was not recorded")
+    has_typed.set()
+
+
 async def act_beside_the_item(inbox):
     page = inbox.page
     await inbox.pane.get_by_role("button", name="Order a test").click()
@@ -173,9 +189,12 @@ async def act_beside_the_item(inbox):
     await inbox.acknowledge()
     await expect(inbox.problem).to_contain_text("close the open form")
     await page.keyboard.press("Escape")
-    await page.keyboard.press("n")
+    await type_before_the_draft_has_loaded(inbox, "Just phoned her, ")
     await expect(page.locator("cs-note textarea")).to_be_focused()
-    await page.keyboard.type("Just phoned her, and asked for an ambulance.")
+    await page.keyboard.type("and asked for an ambulance.")
+    await expect(page.locator("cs-note textarea")).to_have_value(
+        "Just phoned her, and asked for an ambulance."
+    )
     await inbox.visitor.take_picture("inbox-note")
     assert await inbox.visitor.violations() == []
 

@@ -641,6 +641,26 @@ async def a_family_doctors_registration_keeps_his_access_beyond_thirty_days(regi
     assert not await region.is_treated(unregistered, by=NORTH, at=SOUTH)
 
 
+async def a_family_doctors_inbox_names_the_patient_of_other_hospitals_results(region):
+    mirela, doctor = Patient("Mirela", "Tessarin", "19710214"), region.world.http(f"{NORTH}-doctor")
+    await region.admit(mirela, North="", South="", East="")
+    await region.choose(NORTH, mirela, "agreed")
+    own_account = region.account(NORTH, mirela).hex()
+    (await doctor.put(f"/staff/following/{own_account}", {})).accepted()
+    for hospital in (SOUTH, EAST):
+        await region.send(hospital, mirela, "A03")
+    await region.wait(20)
+    for query in (
+        "order=danger&search=Tessarin",
+        f"order=danger&patient={own_account}",
+        f"patient={own_account}",
+    ):
+        items = (await doctor.get(f"/staff/inbox?{query}")).accepted().json["items"]
+        discharges = [item for item in items if item["kind"] == "discharge"]
+        details = [(item["patient"]["name"], item["birth_date"], item["chart"]) for item in discharges]
+        assert details == [("Mirela Tessarin", "1971-02-14", own_account)] * 2, query
+
+
 async def a_referral_proceeds_once_the_desk_has_recorded_her_agreement(region):
     teresa, doctor = Patient("Teresa", "Kowalczyk", "19580412"), region.world.http(f"{NORTH}-doctor")
     await region.admit(teresa, North="Penicillin")
@@ -897,6 +917,7 @@ SCENARIOS = {
         an_emergency_keeps_doubtful_matches_apart_and_obeys_her_preferences,
         a_referral_waits_until_its_senders_treatment_is_attested,
         an_old_referral_proceeds_minutes_after_a_failed_attestation,
+        a_family_doctors_inbox_names_the_patient_of_other_hospitals_results,
         a_family_doctors_registration_keeps_his_access_beyond_thirty_days,
     ),
     "opt-out": (

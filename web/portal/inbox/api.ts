@@ -11,7 +11,9 @@ export interface Named {
 
 /** One record of an item. */
 export interface ItemPart {
+  /** A record without a title has the name of its FHIR `type`. */
   title: string;
+  type?: string;
   value: string;
   flag: string;
   /** It stays set after a correction, whereas `level` ranks the present value. */
@@ -43,6 +45,8 @@ export interface Item {
   kind: string;
   version: number;
   patient: Named;
+  /** The account under which the institution knows the patient, if the records are in a linked or merged one. */
+  chart?: string;
   parts: ItemPart[];
   is_critical: boolean;
   is_responsible: boolean;
@@ -91,8 +95,14 @@ export const staffApi = (shift: Shift): Api => new Api(shift, "");
 
 export const PAGE_ITEMS = 100;
 
+/** Lists items under the patient's usual chart, so that her results from several hospitals are one person's. */
+export async function listItems(shift: Shift, query: Query): Promise<ItemPage> {
+  const page = await staffApi(shift).get<ItemPage>("/staff/inbox", query);
+  return { ...page, items: page.items.map((item) => (item.chart ? { ...item, patient: { ...item.patient, id: item.chart } } : item)) };
+}
+
 export const rankedItems = (shift: Shift, query: Query): Promise<ItemPage> =>
-  staffApi(shift).get<ItemPage>("/staff/inbox", { order: "danger", limit: PAGE_ITEMS, ...query });
+  listItems(shift, { order: "danger", limit: PAGE_ITEMS, ...query });
 
 /** Acknowledges the displayed versions. The gateway refuses one that has changed, and closes an item only once. */
 export async function acknowledge(shift: Shift, { members }: Item): Promise<void> {

@@ -57,10 +57,12 @@ function itemContent(item: Item, context?: ChartContext): TemplateResult {
 }
 
 class ItemLayout extends StaffChart {
-  static override properties: PropertyDeclarations = { selection: { attribute: false }, additions: { attribute: false }, isWriting: { state: true } };
+  static override properties: PropertyDeclarations = { selection: { attribute: false }, additions: { attribute: false }, isWriting: { state: true },
+    isLoadingNote: { state: true } };
   declare selection: Selection;
   declare additions: WorkspaceAdditions;
   declare isWriting: boolean;
+  declare isLoadingNote: boolean;
 
   override willUpdate(): void {
     super.willUpdate();
@@ -68,18 +70,26 @@ class ItemLayout extends StaffChart {
     if (this.context.itemActions !== itemActions) this.context = { ...this.context, itemActions };
   }
 
-  /** The note's field appears, and gets the focus, once any earlier draft has loaded. */
-  #startNote(): void {
+  /** The note's field appears once any earlier draft has loaded. Until then, a provisional field takes what the doctor types. */
+  async #startNote(): Promise<void> {
     const section = this.querySelector(".item-note")!;
     const changes = new MutationObserver(() => {
-      const field = section.querySelector("textarea");
+      const field = section.querySelector<HTMLTextAreaElement>("cs-note textarea");
       if (!field) return;
       changes.disconnect();
+      const typedText = section.querySelector<HTMLTextAreaElement>(".early-note")?.value;
+      if (typedText) {
+        field.value = [field.value, typedText].filter(Boolean).join("\n");
+        field.dispatchEvent(new Event("input", { bubbles: true }));
+      }
+      this.isLoadingNote = false;
       field.focus();
       field.scrollIntoView({ block: "nearest" });
     });
     changes.observe(section, { childList: true, subtree: true });
-    this.isWriting = true;
+    [this.isWriting, this.isLoadingNote] = [true, true];
+    await this.updateComplete;
+    section.querySelector<HTMLElement>(".early-note")?.focus();
   }
 
   #actions(): unknown {
@@ -92,7 +102,8 @@ class ItemLayout extends StaffChart {
       html`<button class=${style} aria-expanded=${Boolean(openPanels?.includes(id))} @click=${() => openPanel?.(id)}>${label}</button>`;
     return html`<div class="item-actions">${main.map(({ id, label }) => button(id, id === "reconcile" ? t("today.reviewMedicines") : label, "second"))}
         ${others.length ? menu(t("workspace.more"), others.map(({ id, label }) => button(id, label, "quiet")), "button second") : nothing}</div>
-      ${note ? html`<div class="item-note">${this.isWriting ? note.panel({}) : html`<p><b>${t("today.note")}</b> <span class="soft">${t("today.optional")}</span></p>
+      ${note ? html`<div class="item-note">${this.isWriting ? html`${note.panel({})}
+        ${this.isLoadingNote ? html`<textarea class="early-note" aria-label=${t("today.note")}></textarea>` : nothing}` : html`<p><b>${t("today.note")}</b> <span class="soft">${t("today.optional")}</span></p>
         <button class="write-note" @click=${() => this.#startNote()}>${t("today.writeNote")}</button>`}</div>` : nothing}`;
   }
 

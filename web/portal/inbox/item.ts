@@ -28,7 +28,7 @@ export const isFinding = (part: ItemPart): boolean => !part.is_heading && (part.
 /** Returns the name of a result's panel or only test, or else the kind of the item and its subject. */
 export function titleOf(item: Item): string {
   const [{ panels }, values] = [item, valuesOf(item)];
-  if (!isResult(item) || item.review_item) return [kindText(item), item.review_item ? "" : values[0].title].filter(Boolean).join(": ");
+  if (!isResult(item) || item.review_item) return [kindText(item), item.review_item || values[0].title === values[0].type ? "" : values[0].title].filter(Boolean).join(": ");
   if (panels.length > NAMED_PANELS_MAX) return t("today.morePanels", { name: panels[0], count: panels.length - 1 });
   return panels.join(", ") || (values.length === 1 && values[0].title) || t("today.results");
 }

@@ -145,7 +145,6 @@ class InboxPage extends Part {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && !document.querySelector("dialog[open]")) {
       if (!event.repeat) void this.#acknowledge();
     } else if (event.key === "Escape" && (event.target as Element).closest?.(".item-note")) this.querySelector<HTMLElement>(".item-pane")?.focus();
-    else if (this.querySelector("cs-note .busy")) return; // The doctor may already be typing the note.
     else if (step && !this.isBusy) {
       const items = groupsOf(this.#list.items).flat();
       const item = items[this.#current ? items.indexOf(this.#current) + step : 0];
@@ -173,7 +172,8 @@ class InboxPage extends Part {
     try {
       this.#checkRead(item);
       const note = this.querySelector<HTMLElement & { save(): Promise<boolean> }>("cs-note");
-      if (note && !(await note.save())) throw new InputError(t("today.noteFailed"));
+      const hasEarlyText = Boolean(this.querySelector<HTMLTextAreaElement>(".early-note")?.value.trim());
+      if (hasEarlyText || (note && !(await note.save()))) throw new InputError(t("today.noteFailed"));
       await this.#list.acknowledge(item);
       this.patientItems = this.patientItems.filter((other) => !isSameItem(other, item));
       const layout = this.querySelector("cs-item-layout");

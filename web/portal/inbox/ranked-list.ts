@@ -4,7 +4,7 @@
 import type { ReactiveController, ReactiveControllerHost } from "lit";
 import type { Query } from "../parts/api.ts";
 import type { Shift } from "../shift/shift.js";
-import { acknowledge, type Item, type ItemPage, PAGE_ITEMS, RANKS, rankedItems, staffApi } from "./api.ts";
+import { acknowledge, type Item, type ItemPage, listItems, PAGE_ITEMS, RANKS, rankedItems } from "./api.ts";
 import { type CountWatcher, countWatcherOf, type InboxCounts } from "./counts.ts";
 
 /** An item's id can change when another result of its blood draw arrives. */
@@ -68,7 +68,7 @@ export class RankedList implements ReactiveController {
   async load(wantsMore = false): Promise<void> {
     const [request, { shift }, query] = [++this.#latestRequest, this.#host, this.#query];
     const fetchPage = (cursor?: string) => (query.state === "done"
-      ? staffApi(shift).get<ItemPage>("/staff/inbox", { state: "done", limit: PAGE_ITEMS, cursor }) : rankedItems(shift, { ...query, cursor }));
+      ? listItems(shift, { state: "done", limit: PAGE_ITEMS, cursor }) : rankedItems(shift, { ...query, cursor }));
     this.#isLoading = true;
     try {
       const wantedCount = this.items.length + Number(wantsMore);

@@ -1,6 +1,6 @@
 // The reader's open inbox items about one patient. The chart keeps their records marked as new, and lets the reader acknowledge results.
 
-import { type Item, type ItemPage, staffApi } from "../../inbox/api.ts";
+import { type Item, listItems, staffApi } from "../../inbox/api.ts";
 import { countWatcherOf } from "../../inbox/counts.ts";
 import { InputError } from "../../parts/submission.ts";
 import { t } from "../../parts/language.js";
@@ -32,7 +32,7 @@ export class OpenItems {
 
   async #load(): Promise<void> {
     const { shift, patient } = this.#page;
-    const { items } = await staffApi(shift).get<ItemPage>("/staff/inbox", { patient, limit: ITEMS_MAX });
+    const { items } = await listItems(shift, { patient, limit: ITEMS_MAX });
     this.#show(items);
   }
 

@@ -61,7 +61,8 @@ _Key = tuple[int, bytes]
 
 
 class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The parameters of a list. `cursor` is the previous page's `next`, and `patient` selects one account.
+    """The parameters of a list. `cursor` is the previous page's `next`, and `patient` selects all of one person's
+    accounts.
 
     `rank`, `search` and `kind`, which separates several kinds by commas, need the order `danger`.
     """
@@ -150,10 +151,11 @@ class InboxRoutes:
         whole_list = msgspec.structs.replace(query, limit=SCANNED_ITEMS_MAX)
         rows, scan_end = await self._scan(requester, whole_list, None)
         work = await self._work(request, requester) if query.owner != "me" else []
+        accounts = await self._selected_accounts(query)
         views = [
             view
             for view in ranking.ranked([*await self._views(requester, rows), *work])
-            if query.patient in ("", view.patient.id)
+            if (not accounts or bytes.fromhex(view.patient.id) in accounts)
             and (not query.kind or view.kind in query.kind.split(","))
         ]
         if query.search:  # A search reads every patient's name, so each of their logs records it.
@@ -277,6 +279,7 @@ class InboxRoutes:
     ) -> tuple[list[_Row], _Key | None]:
         """Return more visible items than the limit, if there are so many. If the search gave up, also say where."""
         reader, rows = requester.session.identity, list[_Row]()
+        accounts = await self._selected_accounts(query)
 
         def load(after: _Key | None) -> list[tuple[bytes, Item]]:
             clinician = b"" if query.owner == "team" else reader
@@ -287,7 +290,7 @@ class InboxRoutes:
         for _ in range(0, SCANNED_ITEMS_MAX, query.limit + 1):
             stored = await self._database.query(load, after)
             selected = [
-                (item_id, item) for item_id, item in stored if query.patient in ("", item.patient.hex())
+                (item_id, item) for item_id, item in stored if not accounts or item.patient in accounts
             ]
             items = [item for _, item in selected]
             visible_parts = await self._visibility.parts_of(requester, items, is_count=is_count)
@@ -306,6 +309,27 @@ class InboxRoutes:
                 return rows, None
             after = (stored[-1][1].position, stored[-1][0])
         return rows, after
+
+    async def _selected_accounts(self, query: Query) -> tuple[bytes, ...]:
+        """Return the accounts of the patient whom a query names, or none if it is about all patients."""
+        if not (account := bytes.fromhex(query.patient)):
+            return ()
+        return (await self._services.gate.account_graph([account])).person(account).accounts
+
+    async def _chart_accounts(
+        self, requester: FhirRequester, accounts: Sequence[bytes]
+    ) -> dict[bytes, bytes]:
+        """Map each account to the one under which the institution has registered that person, or else to itself."""
+        chart_accounts, directory = {}, self._services.directory
+        graph = await self._services.gate.account_graph(accounts)
+        for account in accounts:
+            patient = graph.person(account)
+            own_accounts = await directory.own_accounts(requester, patient.accounts) if patient.linked else []
+            chart_accounts[account] = (
+                account if account in own_accounts else next(iter(own_accounts), account)
+            )
+        survivors = await directory.survivors(requester, set(chart_accounts.values()))
+        return {account: survivors[own_account] for account, own_account in chart_accounts.items()}
 
     def _share(self, items: Sequence[Item]) -> None:
         with self._database.write() as transaction:
@@ -362,11 +386,16 @@ class InboxRoutes:
                 if view.kind == "held-result" and len(accounts) == 1:
                     views[index] = msgspec.structs.replace(view, patient=NamedParty(min(accounts).hex(), ""))
         patients = sorted({bytes.fromhex(view.patient.id) for view in views} - {b""})
-        request_facts.report_access(source=source, read=sorted({*patients, *candidates}))
+        chart_accounts = await self._chart_accounts(requester, patients) if patients else {}
+        request_facts.report_access(
+            source=source, read=sorted({*patients, *candidates, *chart_accounts.values()})
+        )
         if not patients:
             return views
         charts = await self._services.directory.demographics(
-            replace(requester, scopes=UnrestrictedScopes()), patients, current_only=True
+            replace(requester, scopes=UnrestrictedScopes()),
+            sorted(set(chart_accounts.values())),
+            current_only=True,
         )
         names = {chart.patient.hex(): name_of(entry.resource) for chart in charts for entry in chart}
         birth_dates = {
@@ -374,15 +403,19 @@ class InboxRoutes:
             for chart in charts
         }
         stages = await deaths.stages(self._services.session, self._database, patients)
-        return [
-            msgspec.structs.replace(
+
+        def with_details(view: ItemView) -> ItemView:
+            account = bytes.fromhex(view.patient.id)
+            chart_id = chart_accounts.get(account, account).hex()
+            return msgspec.structs.replace(
                 view,
-                patient=NamedParty(view.patient.id, names.get(view.patient.id) or view.patient.name),
-                birth_date=birth_dates.get(view.patient.id, ""),
-                death=stages.get(bytes.fromhex(view.patient.id)),
+                patient=NamedParty(view.patient.id, names.get(chart_id) or view.patient.name),
+                chart="" if chart_id == view.patient.id else chart_id,
+                birth_date=birth_dates.get(chart_id, ""),
+                death=stages.get(account),
             )
-            for view in views
-        ]
+
+        return [with_details(view) for view in views]
 
 
 def is_clinician(requester: FhirRequester) -> bool:

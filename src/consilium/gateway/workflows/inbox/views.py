@@ -87,6 +87,8 @@ class ItemView(msgspec.Struct, frozen=True, kw_only=True):
     review_item: int = 0
     """The review item that holds the results, if they are in no chart."""
     birth_date: str = ""
+    chart: str = ""
+    """The account under which the institution knows the patient, if `patient` is a linked or merged one."""
     rank: Rank | None = None
     """Only a ranked list sets the rank, the stored items that an item joins, and the names of its panels."""
     members: list[Member] = []
