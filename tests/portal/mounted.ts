@@ -73,8 +73,38 @@ async function expand(selector: string): Promise<void> {
   }
 }
 
+/** Adds the document with which two providers have linked the patient's accounts. */
+function addLink(): Promise<void> {
+  const original = new TextEncoder().encode('{"format":"consilium-provider-link"}');
+  source.records = [...source.records, { ...source.records[0], resource: { resourceType: "Binary" }, recordId: "link", isFhir: false, original }];
+  return source.refresh();
+}
+
+/** Lets a doubtful match become a link while a chart is open, and returns each state of its warning and its number of records. */
+async function statesDuringLink(): Promise<[boolean, number][]> {
+  const origin = { url: "urn:consilium:origin", extension: [{ url: "record", valueString: "r0" }] };
+  const entry = [{ resource: { resourceType: "AllergyIntolerance", meta: { extension: [origin] } }, search: { mode: "match" } }];
+  const doubt = { exchange: { doubtful: ["Oak Clinic"], not_searched: [], is_unasked: false } };
+  let isLinked = false;
+  const fhir = {
+    base: "/fhir",
+    get: async () => ((isLinked = true), { mark: "before", connected: true, outdated: false }),
+    post: async () => ({ mark: isLinked ? "after" : "before", scope: { general: "all", sensitive: "none" }, ...(!isLinked && doubt) }),
+    ask: async () => ({ resource: { entry: isLinked ? entry : [] } }),
+  };
+  const chart = new ClinicianSource({ session, fhir } as unknown as Shift, "patient", "TREAT", true);
+  const [states, { promise, resolve }] = [[] as [boolean, number][], Promise.withResolvers<void>()];
+  const unsubscribe = chart.subscribe(() => {
+    states.push([Boolean(chart.exchange), chart.records.length]);
+    if (!chart.exchange) resolve();
+  });
+  await promise;
+  unsubscribe();
+  return states;
+}
+
 Object.assign(globalThis, {
-  mount, expand, add,
+  mount, expand, add, addLink, statesDuringLink,
   change: (fields: Partial<ChartSource>) => Object.assign(source, fields).refresh(),
   saved: () => savedPage(source, { title: "Saved chart", withSensitive: true }),
 });

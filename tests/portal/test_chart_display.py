@@ -9,6 +9,7 @@ from base64 import b64encode
 import pytest
 from playwright.async_api import expect
 
+from consilium.client.crypto.part_tags import ORIGINAL_TITLE
 from scripts.tooling.distribution import portal_build
 from tests.portal.mounted import Record
 
@@ -528,3 +529,39 @@ async def test_the_banner_says_if_allergies_may_be_missing(chart) -> None:
     await expect(banner).to_contain_text("This covers only the general records.")
     await chart.page.evaluate("(fields) => change(fields)", {"ended": "all"})
     await expect(banner).to_contain_text(re.compile("No known allergy.*This list may be incomplete.", re.S))
+
+
+@pytest.mark.parametrize("reader", ["patient", "link"])
+async def test_one_of_several_linked_accounts_never_says_that_no_allergy_is_recorded(chart, reader):
+    await chart.show([PATIENT], reader, "allergies")
+    page = chart.page.locator("main")
+    await expect(page).to_contain_text("None recorded.")
+    await chart.page.evaluate("addLink()")
+    await expect(page).to_contain_text("These are the records of one account.")
+    await expect(page).to_contain_text("An account at another provider may have some.")
+    await expect(page).not_to_contain_text("None recorded")
+    await chart.show_saved_page()
+    await expect(page).not_to_contain_text("None recorded")
+
+
+async def test_the_warning_about_a_possible_match_stays_until_the_linked_records_have_loaded(chart):
+    *earlier_states, last_state = await chart.page.evaluate("statesDuringLink()")
+    assert last_state == [False, 1]
+    assert all(has_warning for has_warning, _ in earlier_states)
+
+
+async def test_a_letter_comes_before_the_originals_of_a_feeds_messages(chart):
+    def document(title, day):
+        content = [{"attachment": {"contentType": "text/plain", "title": title, "data": "QQ=="}}]
+        return {
+            "resourceType": "DocumentReference",
+            "status": "current",
+            "date": f"{day}T10:00:00Z",
+            "content": content,
+        }
+
+    records = [document(ORIGINAL_TITLE, "2026-12-20"), document("Discharge summary", "2026-12-01")]
+    await chart.show([PATIENT, *records], tab="documents")
+    await expect(chart.section("documents")).to_contain_text(
+        re.compile("Discharge summary.*The original", re.DOTALL)
+    )

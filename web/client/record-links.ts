@@ -2,8 +2,8 @@
 
 import type { Line } from "./chart.js";
 import { contentIdsIn, isPart, listingId } from "./content-ids.ts";
+import { ORIGINAL_TITLE } from "./originals.ts";
 
-const ORIGINAL_TITLE = "The original of records that were made from it";
 const SHORTENED_FROM = "urn:consilium:shortened-from";
 const LETTER_NAME = /^(Composition|DocumentReference)\/[0-9a-f]{32}$/;
 const FILE_URL = /^(urn:(uuid|oid):.+|(.*\/)?Binary\/(?![0-9a-f]{32}\.)[^/]+)$/;

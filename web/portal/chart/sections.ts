@@ -1,6 +1,7 @@
 // The content of each tab of a chart.
 
 import { html, nothing, type TemplateResult } from "lit";
+import { isOriginal } from "../../client/originals.ts";
 import { mayHaveAttachments } from "../../clinical/attachments.ts";
 import { categoryOf } from "../../clinical/resource-types.ts";
 import { isDirective } from "../../clinical/directives.ts";
@@ -44,10 +45,12 @@ export const optionalCard = (context: ChartContext, key: string, entries: Portal
 const mayBeDocument = ({ resource }: PortalEntry["record"]): boolean =>
   categoryOf(resource) === "documents" || resource.resourceType === "ImagingStudy" || mayHaveAttachments(resource);
 
-/** Returns documents, imaging studies, and reports that have a file. A day's readings are listed with the results. */
+/** Returns documents, imaging studies, and reports that have a file. A day's readings are listed with the results.
+ * A feed stores an original with every message, so those come last. */
 const documents = ({ chart, audience }: ChartContext): PortalEntry[] =>
   chart.entriesWhere(mayBeDocument).filter((entry) => !entry.nested && (audience === "patient" || !isPatientNotice(entry))
-    && (entry.category === "documents" || entry.type === "ImagingStudy" || (entry.attachments.length && entry.category !== "vitals")));
+    && (entry.category === "documents" || entry.type === "ImagingStudy" || (entry.attachments.length && entry.category !== "vitals")))
+    .toSorted((first, second) => Number(isOriginal(first.record.resource)) - Number(isOriginal(second.record.resource)));
 
 const completeList = (context: ChartContext, kind: Category, entries: PortalEntry[], hasDays = false): TemplateResult =>
   html`${entryList(context, entries, hasDays)}${availability(context, kind, !entries.length)}`;

@@ -29,8 +29,9 @@ export async function buildSummary(source: ChartSource, home: Home, includesSens
   const denials = allergies.current.length || allergies.unconfirmed.length ? [] : allergies.negated;
   // The note does not depend on whether sensitive records exist, because it would reveal them.
   const mayLack = !includesSensitive || source.scope?.sensitive !== "all";
+  const hasLinkedAccount = source.availability("allergies") === "linked";
   const section = (name: string, items: PortalItem[], notes = mayLack && !items.length ? [`${t("availability.noneShown")} ${t("offline.sensitiveLeftOut")}`] : []) => {
-    const lines = [...items.map(line), ...notes];
+    const lines = [...items.map(line), ...notes, ...(hasLinkedAccount ? [t("availability.linked.some")] : [])];
     return { heading: t(`offline.${name}`), lines: lines.length ? lines : [t("offline.nothing")] };
   };
   const medicationNotes = [

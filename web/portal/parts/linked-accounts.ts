@@ -25,7 +25,7 @@ export async function linkedAccounts(session: Session): Promise<string[]> {
 }
 
 /** Returns the linked accounts, and those that an institution has merged with the wallet's account. */
-async function otherAccounts(session: Session): Promise<{ accounts: string[]; isComplete: boolean }> {
+export async function otherAccounts(session: Session): Promise<{ accounts: string[]; isComplete: boolean }> {
   const { mergedAccounts } = await import("../export/members.ts");
   let isComplete = true;
   const [linked, merged] = await Promise.all([linkedAccounts(session), mergedAccounts(session, () => (isComplete = false))]);

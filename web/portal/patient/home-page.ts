@@ -5,7 +5,6 @@ import { html, nothing } from "lit";
 import { isTracked } from "../../clinical/care-plans.ts";
 import type { Listed } from "../areas.js";
 import { contextOf, isSensitive, type PortalChart, type PortalItem } from "../chart/context.ts";
-import { isAccountLink } from "../records/account-links.ts";
 import { WalletChartPage } from "../chart/wallet-chart-page.ts";
 import { canOpen } from "../family/restrictions.ts";
 import { icon } from "../parts/icons.ts";
@@ -71,7 +70,7 @@ class HomePage extends WalletChartPage {
     const state = source.availability("medications");
     const isLoading = state === "loading" || prescriptions.isLoading;
     const note = isLoading ? (names.length ? "home.medicines.loading" : "shell.loading") : state === "failed" || prescriptions.isIncomplete ? "home.medicines.failed"
-      : state !== "complete" ? "home.medicines.withheld" : source.records.some(isAccountLink) ? "home.medicines.linked"
+      : state === "linked" && source.scope?.sensitive === "all" ? "home.medicines.linked" : state !== "complete" ? "home.medicines.withheld"
       : names.length || count ? "" : "home.medicines.none";
     const parts = [...names.map((name) => html`<bdi class="name-of">${name}</bdi>`), ...(count ? [t("home.medicines.more", { count })] : [])];
     return html`<p data-section="medicines">${parts.map((part, index) => html`${index ? " · " : ""}${part}`)}</p>

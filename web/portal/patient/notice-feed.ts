@@ -11,6 +11,7 @@ import { has, listed, locale, t } from "../parts/language.js";
 import { when } from "../parts/marks.js";
 import { name, sentence } from "../parts/sentence.js";
 import type { SourceRecord } from "../records/source.ts";
+import { isAccountLink } from "../records/account-links.ts";
 import { walletSource } from "../records/wallet-source.ts";
 import { type Delivery, KINDS, type LedgerEvent, type Notice, noticesOf } from "./notices.ts";
 
@@ -61,7 +62,7 @@ export const isResult = ({ resource }: SourceRecord): boolean => ["DiagnosticRep
 /** Returns the records of some deliveries that are decrypted so far. It omits sensitive ones, because a notice cannot be hidden from onlookers. */
 export function deliveredRecords(context: PatientContext, deliveries: Delivery[]): SourceRecord[] {
   const bundles = new Set(deliveries.map(({ bundle }) => bundle));
-  return walletSource(context).records.filter((record) => bundles.has(record.bundleId ?? "") && !record.categories.length);
+  return walletSource(context).records.filter((record) => bundles.has(record.bundleId ?? "") && !record.categories.length && !isAccountLink(record));
 }
 
 /** Home renders again after each step of loading, so a record is described only once for each locale. */

@@ -32,7 +32,7 @@ function briefText(source: ChartSource, kind: Category, isEmpty: boolean, isFilt
   if (state === "loading" || state === "failed") return availabilityText(source, kind, isEmpty, "");
   if (!isEmpty) return "";
   if (state === "withheld" && source.reader === "clinician" && source.records.length) return t("availability.noneVisible");
-  if (state === "withheld" || state === "ended") return t(`availability.${state}.empty`);
+  if (state === "withheld" || state === "ended" || state === "linked") return t(`availability.${state}.empty`);
   return t(state === "complete" && !isFiltered && !isCutOff() && !standingNotice(kind) ? "availability.none" : "availability.noneShown");
 }
 

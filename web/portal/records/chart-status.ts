@@ -4,6 +4,7 @@ import { html, nothing } from "lit";
 import { has, t } from "../parts/language.js";
 import { progressBar } from "../parts/progress.ts";
 import "../parts/refusal.js";
+import { isAccountLink } from "./account-links.ts";
 import { SourceElement } from "./source-element.ts";
 
 /** The institutions are working, but lack the records or their keys. */
@@ -17,7 +18,8 @@ class ChartStatus extends SourceElement {
   override render() {
     const { source } = this;
     return html`
-      <div role="status">${this.#progress()}${this.#access()}</div>
+      <div role="status">${this.#progress()}${this.#access()}
+        ${source.records.some(isAccountLink) ? html`<p class="chart-notice">${t("source.otherAccounts")}</p>` : nothing}</div>
       ${source.failure ? this.#failure() : nothing}`;
   }
 

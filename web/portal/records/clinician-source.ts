@@ -142,7 +142,7 @@ export class ClinicianSource extends ChartSource {
         status = await this.#open(false, signal);
       }
       if (status.mark !== this.#mark) await this.#fetchRecords(status, signal);
-      [this.#mark, this.checkedMs] = [status.mark, Date.now()];
+      [this.#mark, this.checkedMs, this.exchange] = [status.mark, Date.now(), status.exchange];
       this.isArriving = status.loading ?? false;
       this.failure = status.incomplete && !status.loading ? new Refused(status.lost ? "gateway.records_missing" : "gateway.unreachable") : null;
     } catch (error) {
@@ -159,7 +159,7 @@ export class ClinicianSource extends ChartSource {
     signal.throwIfAborted();
     this.#hasOpened = true;
     this.linkedAccounts = status.linked ?? [];
-    [this.exchange, this.missingAuthors] = [status.exchange, status.missing_from ?? []];
+    [this.exchange, this.missingAuthors] = [status.exchange ?? this.exchange, status.missing_from ?? []];
     this.rolePurpose = status.role_purpose ?? "";
     this.isArriving ||= status.loading ?? false;
     this.#applyStatus(status);
@@ -235,8 +235,10 @@ export class ClinicianSource extends ChartSource {
 
   async #update(status: ChartStatus): Promise<void> {
     if (JSON.stringify(status.exchange) !== JSON.stringify(this.exchange)) {
+      // A warning about another provider may have ended with a new link, so it stays until that provider's records are here.
+      if (this.exchange) await this.refresh();
       this.exchange = status.exchange;
-      this.notify();
+      return this.notify();
     }
     if (status.connected && status.mark === this.#mark && !this.failure && !isCutOff()) this.checkedMs = Date.now();
     const isDue = Date.now() - this.#updatedMs >= UPDATE_INTERVAL_MS;

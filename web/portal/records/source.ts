@@ -4,6 +4,7 @@
 import type { Session } from "../../client/session.js";
 import { fileElement, fileFacts } from "../../clinical/stored-files.ts";
 import { type Category, type ChartRecord, parseFhir, type ReaderInstitution } from "../../clinical/index.ts";
+import { isAccountLink } from "./account-links.ts";
 
 export type Reader = "clinician" | "patient" | "representative" | "relative" | "link";
 
@@ -21,11 +22,12 @@ export interface Scope {
  *
  * - `complete`: nothing is missing, so an empty list means that nothing is recorded.
  * - `partial`: the reader sees the general entries, and sensitive ones are withheld.
+ * - `linked`: this account's entries are shown, but the patient has another account, which a wallet's chart does not include.
  * - `withheld`: the reader has no consent, or only a narrow one. A clinician still sees the institution's own records.
  * - `failed`: records that the reader may see could not be loaded.
  * - `ended`: the reader lost access while the chart was open.
  */
-export type Availability = "loading" | "complete" | "partial" | "withheld" | "failed" | "ended";
+export type Availability = "loading" | "complete" | "partial" | "linked" | "withheld" | "failed" | "ended";
 
 export interface SourceRecord extends ChartRecord {
   resource: { resourceType: string; [element: string]: unknown };
@@ -124,6 +126,7 @@ export abstract class ChartSource {
     if (this.failure) return "failed";
     if (!this.scope || this.isArriving || !this.hasLoaded(kind)) return "loading";
     if (this.scope.general !== "all") return "withheld";
+    if (this.records.some(isAccountLink)) return "linked";
     return this.scope.sensitive === "all" ? "complete" : "partial";
   }
 

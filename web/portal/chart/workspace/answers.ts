@@ -1,6 +1,7 @@
 // The line that says which hospitals have answered, and the section *Sources and access*, which has the details.
 
 import { html, nothing, type TemplateResult } from "lit";
+import { isOriginal } from "../../../client/originals.ts";
 import { distinct } from "../../../clinical/elements.ts";
 import { resultFor } from "../../emergency/results.ts";
 import { icon } from "../../parts/icons.ts";
@@ -92,7 +93,7 @@ export function sourcesAndAccess(context: ChartContext, acceptanceLinks: unknown
 
 /** Counts the institution's own documents that are still restricted, and those that the reader has just released. */
 export function releaseNotices(source: ClinicianSource): TemplateResult {
-  const waitingCount = source.records.filter((record) => source.canRelease(record) && !source.releasedVersion(record)).length;
+  const waitingCount = source.records.filter((record) => source.canRelease(record) && !isOriginal(record.resource) && !source.releasedVersion(record)).length;
   // A released version is another line of the chart, so the confirmation cannot stay next to the button.
   const releasedCount = source.records.filter((record) => source.released.has(record.resource.id) && record.categories.length === 0).length;
   return html`${waitingCount ? html`<p class="chart-notice">${t("release.waiting", { count: waitingCount })}</p>` : nothing}

@@ -7,6 +7,8 @@ export default {
   "availability.loading": "Wird geladen …",
   "availability.partial.empty": "In den allgemeinen Unterlagen ist nichts eingetragen. Etwaige geschützte oder sensible Einträge werden zurückgehalten.",
   "availability.partial.some": "Etwaige geschützte oder sensible Einträge werden zurückgehalten.",
+  "availability.linked.empty": "Keine in diesem Konto. Ein Konto bei einer anderen Einrichtung kann welche enthalten.",
+  "availability.linked.some": "Ein Konto bei einer anderen Einrichtung kann weitere Einträge enthalten.",
   "availability.withheld.empty": "Zurückgehalten: Die Einwilligung umfasst diese Unterlagen nicht. Es kann Einträge geben.",
   "availability.withheld.some": "Etwaige weitere Einträge werden zurückgehalten, weil die Einwilligung sie nicht umfasst.",
   "availability.failed.empty": "Konnte nicht geladen werden. Es kann Einträge geben.",
@@ -107,6 +109,7 @@ export default {
   "source.doubtful": "Möglicherweise gibt es weitere Unterlagen bei: {names}.",
   "source.unasked": "Diese Person wurde noch nicht zum Datenaustausch befragt.",
   "source.notSearched": "Nicht durchsucht: {names}.",
+  "source.otherAccounts": "Dies sind die Unterlagen eines Kontos. Was in einem verknüpften Konto bei einer anderen Einrichtung steht, etwa Allergien, sehen Sie hier nicht.",
   "source.linked": "Diese Person hat eine weitere, verknüpfte Akte. Deren Allergien, Medikamente und andere Einträge stehen nicht hier.",
   "source.linked.open": "Verknüpfte Akte öffnen",
   "release.waiting": {

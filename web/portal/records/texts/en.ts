@@ -7,6 +7,8 @@ export default {
   "availability.loading": "Loading …",
   "availability.partial.empty": "None recorded in the general records. Any restricted or sensitive entries are withheld.",
   "availability.partial.some": "Any restricted or sensitive entries are withheld.",
+  "availability.linked.empty": "None in this account. An account at another provider may have some.",
+  "availability.linked.some": "An account at another provider may have further entries.",
   "availability.withheld.empty": "Withheld: the consent does not cover these records. There may be entries.",
   "availability.withheld.some": "Any other entries are withheld, because the consent does not cover them.",
   "availability.failed.empty": "Could not be loaded. There may be entries.",
@@ -107,6 +109,7 @@ export default {
   "source.doubtful": "Possible records elsewhere: {names}.",
   "source.unasked": "This person has not been asked about sharing.",
   "source.notSearched": "Not searched: {names}.",
+  "source.otherAccounts": "These are the records of one account. The records in a linked account at another provider, such as its allergies, are not shown here.",
   "source.linked": "This person has another, linked chart. Its allergies, medications and other records are not shown here.",
   "source.linked.open": "Open the linked chart",
   "release.waiting": {

@@ -6,6 +6,7 @@ import type { Session } from "consilium-web/client/session.js";
 import { toHex } from "consilium-web/msgpack.js";
 import type { Home } from "consilium-web/portal/home.js";
 import { recordedDay, t } from "consilium-web/portal/parts/language.js";
+import { otherAccounts } from "consilium-web/portal/parts/linked-accounts.ts";
 import { calledText, nameOf } from "consilium-web/portal/parts/names.js";
 import { sign } from "consilium-web/portal/parts/sign.js";
 import { walletSource } from "consilium-web/portal/records/wallet-source.ts";
@@ -32,8 +33,9 @@ async function loadAttachment(reader: Reader, code: string, found: Found): Promi
   if (accountOf(found.text?.prescription.patient ?? []) !== reader.patient) return { lists: null, stop: null };
   const { medicines, unreached } = await loadMedicines(reader.session, reader.home.thingsOf(reader.patient));
   const source = walletSource(reader);
-  await source.whenLoaded();
-  const isIncomplete = unreached.length > 0 || medicines.some(({ isOrdinary, isSilent }) => isOrdinary && isSilent);
+  // The chart knows of its links, but only the institutions know of merged duplicates.
+  const [others] = await Promise.all([reader.patient === reader.session.identity ? otherAccounts(reader.session) : null, source.whenLoaded()]);
+  const isIncomplete = unreached.length > 0 || Boolean(others?.accounts.length) || medicines.some(({ isOrdinary, isSilent }) => isOrdinary && isSilent);
   return attachmentOf(source, { code, found, seen: found.number, medicine: "" }, medicines, isIncomplete);
 }
 
@@ -43,6 +45,7 @@ function sharingFields({ lists, stop }: Attachment): unknown {
   return html`${warning}<label class="check"><input name="allergies" type="checkbox" checked> ${t("medicines.send.allergies")}</label>
     <p class="soft">${t("fill.allergies")}: ${lists.allergies.join("; ") || t("medicines.send.none")}<br>
       ${t("fill.medicines")}: ${lists.chart.medicines.map(({ name }) => name).join("; ") || t("medicines.send.none")}</p>
+    ${lists.chart.is_incomplete ? html`<p class="inset">${t("medicines.send.incomplete")}</p>` : nothing}
     <p class="soft">${t("medicines.send.ordinary")}</p>`;
 }
 

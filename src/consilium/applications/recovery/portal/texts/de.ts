@@ -251,7 +251,7 @@ export default {
   "recoveries.approve.title": "Neues Gerät bestätigen",
   "recoveries.effect": "Das Gerät erhält das Konto der Person: sofort, wenn sie das Portal noch nie genutzt hat, sonst nach einer Wartezeit.",
   "recoveries.check": "Prüfen Sie den Lichtbildausweis persönlich oder per Video. Verlassen Sie sich nicht auf die Prüfung des ersten Krankenhauses.",
-  "recoveries.check.stranger": "Dieses Krankenhaus hat keine Akte zu der Person. Fragen Sie bei der Patientenverwaltung des ersten Krankenhauses unter einer Ihnen bekannten Rufnummer nach, wem das Konto gehört. Prüfen Sie dann den Lichtbildausweis persönlich oder per Video.",
+  "recoveries.check.stranger": "Dieses Konto gehört nicht zu Ihrem Krankenhaus, auch wenn die Person hier ein weiteres haben kann. Fragen Sie bei der Patientenverwaltung des ersten Krankenhauses unter einer Ihnen bekannten Rufnummer nach, wem das Konto gehört. Prüfen Sie dann den Lichtbildausweis persönlich oder per Video.",
   "recoveries.check.device": "Das neue Gerät muss der Person selbst gehören. Nehmen Sie die Nummer nicht von einer Vertretung oder von Angehörigen an.",
   "recoveries.video": "Prüfung per Video starten",
   "recoveries.video.why": "Der Videoanruf erreicht nur das Gerät, das das Konto erhalten würde. Bitten Sie die Person, dort das Portal zu öffnen.",

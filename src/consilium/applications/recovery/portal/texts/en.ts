@@ -251,7 +251,7 @@ export default {
   "recoveries.approve.title": "Approve a new device",
   "recoveries.effect": "The device gets the patient's account: immediately if they have never used the portal, and otherwise after a waiting period.",
   "recoveries.check": "Check the patient's photo ID, in person or by video. Do not rely on the first hospital's check.",
-  "recoveries.check.stranger": "This hospital has no record of the patient. Ask the first hospital's records office, on a number that you already know, whose account this is. Then check that person's photo ID, in person or by video.",
+  "recoveries.check.stranger": "This account is not one of your hospital's, although the patient may have another here. Ask the first hospital's records office, on a number that you already know, whose account this is. Then check that person's photo ID, in person or by video.",
   "recoveries.check.device": "The new device must be the patient's own. Do not accept the number from a guardian or a relative.",
   "recoveries.video": "Start a video check",
   "recoveries.video.why": "A video check reaches only the device that would get the account. Ask the patient to open the portal on it.",
