@@ -95,7 +95,6 @@ async def prescribe(doctor: Visitor, name: str) -> str:
     await page.get_by_label("How often").select_option(label="Three times a day")
     await page.get_by_label("Days of supply").fill("7")
     await page.get_by_role("button", name="Sign and prescribe").click()
-    await page.get_by_text("Paper slip").click()
     return await page.locator("p.slip").inner_text()
 
 

@@ -4,12 +4,14 @@ Usage: `python -m tests.simulation.medication_states [CHECK...]`. The simulator 
 """
 
 import json
+import os
 import sys
 from datetime import timedelta
 from operator import itemgetter
 from unittest.mock import patch
 from urllib.parse import urlencode
 
+import pytest
 from joserfc import jwt
 from joserfc.jwk import ECKey
 
@@ -17,9 +19,12 @@ from consilium import sdk
 from consilium.applications.prescription.routes import ended_orders
 from consilium.applications.prescription.tests import simulation as prescriptions
 from consilium.applications.prescription.tests.messages import of_type, order, parameters
-from consilium.client import chart_for
+from consilium.client import PatientChannel, Wallet, chart_for
+from consilium.client.crypto import boxes
+from consilium.database import open_database
 from consilium.formats.terminology import MEDICATIONS, Tables, facts_of
 from consilium.gateway.protocols.applications.context import Services
+from consilium.gateway.protocols.smart.store import Person, Store
 from consilium.ledger.errors import Refused
 from consilium.testkit.simulation import runner
 from consilium.testkit.simulation.actions import inputs, people
@@ -28,6 +33,7 @@ from consilium.testkit.simulation.workplaces import today
 
 FINISHED = "All checks have passed."
 NORTH, SOUTH, PHARMACIST = "North-prescriber", "South-prescriber", "South-pharmacist"
+PASSPHRASE = "a sentence of several words"
 OVERRULED = "urn:consilium:written|overruled"
 MERGE_PATCH = {"Content-Type": "application/merge-patch+json"}
 
@@ -188,6 +194,8 @@ async def a_stop_is_confirmed_only_by_the_issuer(world):
     outcome = await bea.decide("stop", entry)
     assert (outcome["is_pending"], outcome["unconfirmed"]) == (True, ["North"])
     assert "A prescriber stopped this medicine" in (await bea.present(filed, "Task/$fetch")).text
+    with pytest.raises(Refused, match=r"prescription\.stopped"):
+        await world.institution("South").command("prescription", "fill", "--slip", unfiled)
     refusals = [await bea.refusal(token) for token in (filed, unfiled, unrelated, restarted)]
     assert refusals == ["prescription.stopped", "prescription.stopped", None, None]
     shown = (
@@ -225,6 +233,54 @@ async def a_pharmacy_that_cannot_read_the_chart_is_warned(world):
         for operation in ("Task/$fetch", "MedicationDispense/$dispense"):
             reply = (await patient.present(token, operation)).accepted()
             assert reply.text.count("Ask the patient whether a doctor has stopped") == is_warned, name
+        token, _ = await patient.prescribe(patient.order(medicine), chart=False)
+        output = await world.institution("South").command("prescription", "fill", "--slip", token)
+        assert ("Ask the patient whether a doctor has stopped" in json.dumps(output)) == is_warned, name
+
+
+async def the_issuer_cancels_for_a_patient_who_signs_no_transaction(world):
+    zoe, stranger = [await Patient.enrol(world, name) for name in ("Zoe", "Zora")]
+    token, entry = await zoe.prescribe(zoe.order("Ramipril 5 mg"))
+
+    async def cancel(patient):
+        channel = await PatientChannel.open(
+            world.session(patient.name), "prescription", world.identity("North")
+        )
+        await channel.call("cancel", token)
+
+    with pytest.raises(Refused, match=r"prescription\.unknown"):
+        await cancel(stranger)
+    await cancel(zoe)
+    await zoe.wait(8)
+    assert await zoe.refusal(token) == "prescription.cancelled"
+    await wait_for_batches(world)
+    await zoe.wait()
+    assert (await zoe.get(entry)).json["status"] == "cancelled"
+
+
+async def a_doctor_from_the_staff_file_gets_a_wallet_and_prescribes(world):
+    north, first_wallet = world.institution("North"), Wallet.create("Moss", "practitioner")
+    await sdk.records.enrol(north.session, "practitioner", first_wallet)
+    encrypted_root = boxes.seal_to(north.wallet.encryption_public, first_wallet.root)
+    with open_database(north.config(), north.wallet) as database:
+        Store(database, world.model.now_ms).put_person(
+            Person("moss", first_wallet.identity, "Dr. Moss", encrypted_root)
+        )
+    path, until_ms = north.folder / "moss.wallet", world.model.now_ms() + 86_400_000
+    with patch.dict(os.environ, CONSILIUM_PASSPHRASE=PASSPHRASE):
+        results = [
+            await north.command("gateway", "staff", "wallet", "moss", "--out", str(path)) for _ in range(2)
+        ]
+        with pytest.raises(Refused, match=r"wallet\.exists"):
+            await north.command("gateway", "staff", "wallet", NORTH.lower(), "--out", str(path))
+        wallet, board = Wallet.opened(path.read_bytes(), PASSPHRASE), world.institution(people.ISSUER).session
+        assert (results[1], wallet.identity) == (results[0], first_wallet.identity)
+        await sdk.credentials.issue(board, wallet.identity, "licence", until_ms, holder=wallet)
+        await sdk.prescription.accredit(board, wallet.identity, "prescribe", until_ms)
+        await world.settle()
+        medicine = ("--medicine", "Amoxicillin 500 mg", "--amount", "20 capsules", "--for", "Ada Example")
+        output = await north.command("prescription", "issue", "--doctor", str(path), *medicine)
+    assert output["slips"][0]["doctor"] == first_wallet.identity.hex()
 
 
 async def ending_an_order_ends_its_prescription(world):
@@ -524,6 +580,8 @@ CHECKS = (
     exports_and_subscriptions_see_a_stop_in_another_account,
     a_pharmacy_sees_a_stop_in_a_linked_account,
     decision_support_checks_what_the_ehr_sends,
+    the_issuer_cancels_for_a_patient_who_signs_no_transaction,
+    a_doctor_from_the_staff_file_gets_a_wallet_and_prescribes,
 )
 
 

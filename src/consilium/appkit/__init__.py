@@ -95,7 +95,7 @@ if TYPE_CHECKING:
     from consilium.appkit.cli.stores import LazyStore, StoreLocation
     from consilium.appkit.cli.terminology import load_table, terminology_of
     from consilium.appkit.cli.timestamps import when
-    from consilium.appkit.decision_support import advise
+    from consilium.appkit.decision_support import advise, read_person_chart
     from consilium.appkit.demo_actors import DOCTOR, PATIENT, SECOND_PATIENT
     from consilium.appkit.demo_network import DemoNetwork, DemoPatient, DemoRole, DemoSite, DemoStaff
     from consilium.appkit.demo_output import DemoWitness, SecondNetwork, Stage, Teller
@@ -331,6 +331,7 @@ __all__ = [
     "purpose_code",
     "qr",
     "read_bounded",
+    "read_person_chart",
     "reported",
     "require_known",
     "require_owner",

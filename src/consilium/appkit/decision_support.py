@@ -15,6 +15,7 @@ from consilium.appkit import filing
 from consilium.appkit.cli.naming import NameSource
 from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.appkit.cli.stores import LazyStore, StoreLocation
+from consilium.appkit.person_chart import PersonChart
 from consilium.client.content_ids import listing_id
 from consilium.client.custody.record_keys import RecordKey
 from consilium.client.documents.listings import listed_resource
@@ -61,7 +62,24 @@ async def advise(
         tables: The institution's tables.
         node: The command's node, which knows the institutions' names and has the entries that wait for the ledger.
     """
+    try:
+        person = await read_person_chart(session, patient, tables, node)
+    except (Refused, TimeoutError) as error:
+        return checks.unreadable(error.code if isinstance(error, Refused) else "timeout")
+    if person is None:
+        return checks.not_checked(checks.NO_ACCESS)
+    return await asyncio.to_thread(checks.check_orders, person.chart, orders, list(person.gaps))
+
+
+async def read_person_chart(
+    session: Session, patient: bytes, tables: Tables | None = None, node: Node | None = None
+) -> PersonChart | None:
+    """Read what decision support needs from a patient's chart and linked accounts. The arguments are as in `advise`.
+
+    Return None if the session may read nothing. Raises Refused or TimeoutError if the first account does not open.
+    """
     deadline_s = asyncio.get_running_loop().time() + READ_TIMEOUT_S
+    scopes: dict[bytes, Scope] = {}
     records: list[ChartRecord] = []
     gaps: list[str] = []
 
@@ -86,6 +104,7 @@ async def advise(
             waiting_records = []
         if not (opened_records or waiting_records or scope.has_all_general):
             return None
+        scopes[account] = scope
         entries = {record_entry.record: record_entry for record_entry in record_entries}
         decoded_records = await asyncio.to_thread(
             lambda: _records(account, opened_records, entries, _names(node))
@@ -101,19 +120,13 @@ async def advise(
             *await _merged_accounts(session, node, account),
         ]
 
-    try:
-        person = await accounts_of(patient, read_account)
-    except (Refused, TimeoutError) as error:
-        return checks.unreadable(error.code if isinstance(error, Refused) else "timeout")
+    person = await accounts_of(patient, read_account)
     if patient in person.unreached:
-        return checks.not_checked(checks.NO_ACCESS)
+        return None
     gaps += [describe_unreached(account, "was not checked") for account in person.unreached]
-
-    def check() -> list[Card]:
-        chart = Chart(records, Rules(tables), dates.day_of(session.clock_ms))
-        return checks.check_orders(chart, orders, list(dict.fromkeys(gaps)))
-
-    return await asyncio.to_thread(check)
+    chart = await asyncio.to_thread(lambda: Chart(records, Rules(tables), dates.day_of(session.clock_ms)))
+    has_all_sensitive = all(scope.has_all_sensitive for scope in scopes.values())
+    return PersonChart(chart, frozenset(scopes), tuple(dict.fromkeys(gaps)), has_all_sensitive)
 
 
 def _entries_location(session: Session, node: Node) -> StoreLocation:

@@ -28,10 +28,10 @@ from consilium.appkit import (
 )
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.cli import patient_commands, printout
+from consilium.applications.prescription.client.submission import Keep
 from consilium.applications.prescription.formats import display, fhir, orders, typed_orders
 from consilium.applications.prescription.formats.slip_files import FOLDER
 from consilium.applications.prescription.model import permits
-from consilium.applications.prescription.model.delivery import STOP_UNCHECKED
 from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.permits import PERMIT_BYTES_MAX, Permit
 from consilium.applications.prescription.model.slip import require_whole
@@ -41,6 +41,7 @@ from consilium.applications.prescription.workflows import (
     fhir_export,
     issuing,
     medication_list,
+    stop_checks,
 )
 from consilium.applications.prescription.workflows.dispensing_point import (
     SlipOption,
@@ -431,14 +432,14 @@ async def fill(
         dispensing_point_for(session, chosen, report, slips, files_in_chart=file_in_chart),
         given._replace(tables=await terminology_of(chosen, session)),
     )
-    report.note(STOP_UNCHECKED)
-    if packs:
-        return await dispensing_point.dispense(
-            slip, lambda status, keep: given.from_packs(dispensing_point, chosen, packs, status, keep)
-        )
-    return await dispensing_point.dispense(
-        slip, lambda status, keep: given.record(client.fill, dispensing_point, status, keep)
-    )
+
+    async def dispense(status: client.SlipStatus, keep: Keep) -> client.SlipStatus:
+        await stop_checks.require_not_stopped_in_command(dispensing_point, chosen, status)
+        if packs:
+            return await given.from_packs(dispensing_point, chosen, packs, status, keep)
+        return await given.record(client.fill, dispensing_point, status, keep)
+
+    return await dispensing_point.dispense(slip, dispense)
 
 
 @app.command(

@@ -29,6 +29,7 @@ class Restriction(msgspec.Struct, frozen=True):
         has_paused: Whether a pause has put the prescription on hold. No other hold is lifted automatically.
         order_holds_ms: When each record of the order was put on hold, if it still is. These holds are independent
             of `action`, except that a later `resume` overrules them.
+        is_by_patient: Whether the patient or her representative asked for the `end`.
     """
 
     patient: bytes
@@ -38,6 +39,7 @@ class Restriction(msgspec.Struct, frozen=True):
     is_pending: bool = True
     has_paused: bool = False
     order_holds_ms: dict[str, int] = {}
+    is_by_patient: bool = False
 
     @property
     def is_blocking(self) -> bool:

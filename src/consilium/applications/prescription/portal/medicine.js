@@ -10,7 +10,8 @@ import "consilium-web/portal/parts/refusal.js";
 import { name, sentence } from "consilium-web/portal/parts/sentence.js";
 import { sign } from "consilium-web/portal/parts/sign.js";
 import { save } from "consilium-web/portal/pages/records-saving.js";
-import { allow, cancel, pharmacies } from "./acting.js";
+import { allow, pharmacies } from "./acting.js";
+import { cancelPrescription } from "./cancelling.ts";
 import { saidOf } from "./finding.js";
 import { channelTo } from "./inbox.ts";
 import { forget } from "./keeping.js";
@@ -117,11 +118,8 @@ class Medicine extends Part {
   }
 
   async #cancel() {
-    const who = name(this.session, this.medicine.found.state.clinic);
-    const done = await sign({ title: t("medicines.cancel"), button: t("medicines.cancel"), danger: true,
-      shows: html`<p>${t("medicines.cancel.means")}</p><p class="soft">${sentence("medicines.cancel.shows", { who })}</p>`,
-      act: () => cancel(this.session, readSlip(this.medicine.code), this.medicine.seen) });
-    if (done) this.#changed();
+    const { code, found, issuer } = this.medicine;
+    if (await cancelPrescription(this.session, this.home.person, code, found, Boolean(issuer))) this.#changed();
   }
 
   async #forget() {

@@ -83,14 +83,15 @@ async def stop(context: Context, slip: View, patient: bytes) -> SlipStatus:
         return await end(context, slip, patient)
 
 
-async def end(context: JobContext, slip: View, patient: bytes) -> SlipStatus:
+async def end(context: JobContext, slip: View, patient: bytes, *, is_by_patient: bool = False) -> SlipStatus:
     """Do the work of `stop`. The caller holds the slip's lock, and has checked the user's access."""
     status = await with_current_state(context.session, slip, partial(_prevent_dispensing, context))
     status = await client.show(context.session, status)
     if status.text is not None:
         entry = chart_entries.request(status, status.text, patient, await context.session.tip_ms())
         if entry["status"] not in ("cancelled", "stopped"):
-            entry |= {"status": "stopped", "statusReason": {"text": "stopped by the prescriber"}}
+            reason = "cancelled by the patient" if is_by_patient else "stopped by the prescriber"
+            entry |= {"status": "stopped", "statusReason": {"text": reason}}
         await filing.update(context.database, "prescription", entry)
     await save(context, status)
     return status

@@ -132,7 +132,9 @@ async def _apply(context: JobContext, requested: Restriction) -> SlipStatus | No
             await store_of(context).run(partial(restrictions.find, order=requested.order)) or requested
         )
         if restriction.action == "end":
-            return await cancellations.end(context, slip, restriction.patient)
+            return await cancellations.end(
+                context, slip, restriction.patient, is_by_patient=restriction.is_by_patient
+            )
         status = await with_current_state(session, slip, partial(_hold_or_release, context, restriction))
         status = await client.show(session, status)
         if status.text is not None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import Any
 
 from consilium.appkit import Context, PersonChart, members, sensitivity
 from consilium.contracts.api import classes
@@ -12,14 +12,6 @@ from consilium.formats import decision_records, encode_document
 
 Record = decision_records.Record[Any]
 Line = decision_records.MedicationGroup[Any]
-
-CHART_TYPES: Final = (
-    "Medication",
-    "MedicationAdministration",
-    "MedicationDispense",
-    "MedicationRequest",
-    "MedicationStatement",
-)
 
 
 @dataclass(frozen=True, slots=True)

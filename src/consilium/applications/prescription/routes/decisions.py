@@ -253,7 +253,7 @@ async def _chart_for_prescriber(context: Context, patient: bytes, *, allows_dead
             "a prescriber must log in to decide about a medicine, and a service cannot"
         )
     await portal_dispensing_point(context.desk, "prescribe")
-    person = await context.person_chart(patient, *decision_lines.CHART_TYPES)
+    person = await context.person_chart(patient, *chart_entries.CHART_TYPES)
     if person.has_died and not allows_dead:
         raise RouteError(BAD_DECISION("the patient is recorded as deceased"), 422, field="patient")
     return person

@@ -146,7 +146,7 @@ async def _apply_decisions(
 
     Return whether a decision has stopped or paused the order, or None if no decision has taken its place.
     """
-    person = await context.person_chart(patient, *decision_lines.CHART_TYPES)
+    person = await context.person_chart(patient, *chart_entries.CHART_TYPES)
     if (match := await decision_lines.find_line(person, reference)) is None:
         return None
     order, decisions = match[1], person.chart.medication_list.decisions

@@ -22,13 +22,14 @@ from consilium.applications.prescription.formats import typed_orders
 from consilium.applications.prescription.model.delivery import ReturnReason
 from consilium.applications.prescription.model.document import Dispense, Note, Text, account_of
 from consilium.applications.prescription.model.slip import View
-from consilium.applications.prescription.routes import messages, prescriber, stop_checks
+from consilium.applications.prescription.routes import messages, prescriber
 from consilium.applications.prescription.routes.shared import (
     exclusive,
     find_account,
     require_may_cancel,
     require_readable,
 )
+from consilium.applications.prescription.workflows import stop_checks
 from consilium.applications.prescription.workflows.dispensing import DispenseInput, pack_sale
 from consilium.applications.prescription.workflows.dispensing_point import (
     DispensingPoint,

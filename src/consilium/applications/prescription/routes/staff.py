@@ -30,9 +30,8 @@ from consilium.applications.prescription.model.delivery import (
 from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
-from consilium.applications.prescription.routes import stop_checks
 from consilium.applications.prescription.routes.shared import is_readable, require_readable
-from consilium.applications.prescription.workflows import pharmacy_alerts, prescribing
+from consilium.applications.prescription.workflows import pharmacy_alerts, prescribing, stop_checks
 from consilium.applications.prescription.workflows.dispensing import DispenseInput, pack_sale
 from consilium.applications.prescription.workflows.dispensing_point import (
     DispensingPoint,

@@ -89,7 +89,7 @@ async def _in_the_browser(demo: Demo, visitor: Visitor) -> None:
     await visitor.look("alerts")
     await page.get_by_label("The patient has tolerated this before").check()
     await sign.click()
-    await page.get_by_text("Paper slip").click()
+    await page.get_by_role("button", name="Print").wait_for()  # She may have no phone.
     patient = demo.network.patients[ALLERGIC_PATIENT].account.hex()
     found = await demo.network.request("doctor", "GET", f"/fhir/DetectedIssue?patient={patient}")
     (issue,) = [one["resource"] for one in found["entry"] if one["search"]["mode"] == "match"]
@@ -156,7 +156,6 @@ async def _with_warfarin_prescribed_in_the_chart(demo: Demo, visitor: Visitor) -
     await page.evaluate("scrollTo(0, 0)")  # Otherwise the fixed banner covers a part of some control.
     await visitor.look("interaction")
     await sign.click()
-    await page.get_by_text("Paper slip").click()
     slip = slips.read(await page.locator("p.slip").inner_text())
     status = await client.show(demo.network.session(DemoSite.HOSPITAL), slip)
     assert status.text is not None
@@ -223,7 +222,6 @@ async def _with_imported_warfarin(demo: Demo, visitor: Visitor, folder: Path) ->
     await page.get_by_role("button", name="Close", exact=True).click()
     await page.get_by_role("button", name="Refill: Cetirizine 10 mg").click()
     await page.get_by_role("button", name="Sign and prescribe").click()
-    await page.get_by_text("Paper slip").click()
     slip = slips.read(await page.locator("p.slip").inner_text())
     status = await client.show(demo.network.session(DemoSite.HOSPITAL), slip)
     assert status.text is not None

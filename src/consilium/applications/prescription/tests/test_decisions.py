@@ -258,7 +258,6 @@ async def test_a_doctor_stops_one_medicine_and_changes_another_after_a_discharge
     await page.locator("input[type=file]").set_input_files(wallet_file)
     await page.locator("input[type=password]").fill(PASSPHRASE)
     await press("Sign and prescribe")
-    await page.get_by_text("Paper slip").click()
     new_code = await page.locator("p.slip").inner_text()
     changed_names = review.locator("[data-change=changed] .name-of")
     await expect(changed_names).to_have_text(["Metformin 500 mg", "Metformin 850 mg"])

@@ -13,7 +13,7 @@ import msgspec
 
 from consilium.appkit import PatientCall, PatientRequest, filing
 from consilium.applications.prescription import contract
-from consilium.applications.prescription.database import deliveries
+from consilium.applications.prescription.database import deliveries, restrictions
 from consilium.applications.prescription.errors import BAD_PERMIT, TOO_MANY_ORDERS
 from consilium.applications.prescription.model import permits, slip as slips
 from consilium.applications.prescription.model.delivery import (
@@ -24,6 +24,7 @@ from consilium.applications.prescription.model.delivery import (
     PharmacyOrder,
     reference_of,
 )
+from consilium.applications.prescription.workflows import chart_entries
 from consilium.database import DatabaseTransaction
 from consilium.ledger.api import Refused
 
@@ -31,6 +32,8 @@ UNACCEPTED_ORDERS_MAX: Final = 50
 """The maximum number of one patient's orders that a pharmacy stores without having accepted them."""
 OPERATIONS_MAX: Final = 2_048
 """The maximum number of earlier operations on a prescription that is ordered."""
+
+Code = Annotated[str, msgspec.Meta(max_length=slips.CODE_TEXT_CHARS_MAX)]
 
 
 def inbox(transaction: DatabaseTransaction, request: PatientRequest) -> Inbox:
@@ -57,6 +60,19 @@ def remove(transaction: DatabaseTransaction, request: PatientRequest) -> None:
     if request.signer != request.patient:
         raise Refused("representation.not_the_patient", request.patient.hex())
     deliveries.remove(transaction, request.patient, slips.read(request.value))
+
+
+def cancel(transaction: DatabaseTransaction, request: PatientRequest) -> None:
+    """Ask the issuer's gateway to cancel a delivered prescription, so that no transaction names the patient."""
+    slip = slips.read(request.value)
+    delivered = deliveries.delivered_to(transaction, request.patient)
+    if all(delivery.prescription.code != slip.code for delivery in delivered):
+        raise contract.UNKNOWN("this institution keeps no such prescription for the patient")
+    order_id = chart_entries.order_id(slip)
+    restrictions.request(
+        transaction,
+        restrictions.Restriction(request.patient, order_id, "end", request.time_ms, is_by_patient=True),
+    )
 
 
 def send(transaction: DatabaseTransaction, request: PatientRequest) -> None:
@@ -119,9 +135,8 @@ def _operation_count(permit: permits.Permit) -> int:
 
 CALLS: Final[Mapping[str, PatientCall]] = {
     "inbox": PatientCall(inbox, has_patient_data=lambda result: bool(result.prescriptions or result.orders)),
-    "remove": PatientCall(
-        remove, Annotated[str, msgspec.Meta(max_length=slips.CODE_TEXT_CHARS_MAX)], is_write=True
-    ),
+    "cancel": PatientCall(cancel, Code, is_write=True),
+    "remove": PatientCall(remove, Code, is_write=True),
     "send": PatientCall(send, NewOrder, is_write=True),
     "withdraw": PatientCall(withdraw, OrderId, is_write=True),
 }

@@ -26,6 +26,14 @@ ORDER_SYSTEM: Final = "urn:consilium:prescription:order"
 ID_PREFIX: Final = "rx-"
 ENDED_STATUSES: Final = ("cancelled", "entered-in-error", "stopped")
 """The statuses of an order that must no longer be dispensed."""
+CHART_TYPES: Final = (
+    "Medication",
+    "MedicationAdministration",
+    "MedicationDispense",
+    "MedicationRequest",
+    "MedicationStatement",
+)
+"""The resource types that decide the state of a medicine."""
 
 _ID: Final = Tag("consilium/prescription/chart/1")
 _REQUEST_ELEMENTS: Final = (

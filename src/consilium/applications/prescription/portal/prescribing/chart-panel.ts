@@ -222,7 +222,7 @@ class ChartPrescribing extends Part {
         ${this.values.message && !notes.length ? t("prescribe.answered") : nothing}`)}
       <div lang="en">${bullets(notes)}</div>
       ${this.#changeNotice(order, true)}${this.#replacement?.effects()}
-      ${code ? html`<details><summary>${t("prescribe.showSlip")}</summary>${slipView(code, titleOf(order), page.patientName, summaryOf(order))}</details>` : nothing}
+      ${code ? slipView(code, titleOf(order), page.patientName, summaryOf(order)) : nothing}
       <div class="buttons"><button class="second" @click=${another}>${t("prescribe.next")}</button></div>`;
   }
 }

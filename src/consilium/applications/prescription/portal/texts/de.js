@@ -40,6 +40,7 @@ export default {
   "medicines.send.means": "Die Apotheke reserviert das Rezept und bereitet das Medikament vor. Sie sehen hier, wann es bereitliegt.",
   "medicines.send.allergies": "Der Apotheke die Allergien und aktuellen Medikamente zeigen",
   "medicines.send.none": "keine eingetragen",
+  "medicines.send.incomplete": "Diese Listen sind möglicherweise unvollständig, etwa wenn ein anderes Krankenhaus ein Konto für Sie führt. Nennen Sie der Apotheke alle Ihre Allergien und Medikamente.",
   "medicines.send.ordinary": "Sensible Einträge werden nicht gesendet. Die Apotheke kann sie nur prüfen, wenn Sie sie dort nennen.",
   "medicines.send.stopped": "Dieses Medikament wurde am {day} ärztlich abgesetzt. Wenn Sie das Rezept senden, erfährt die Apotheke das.",
   "medicines.send.changed": "Dieses Medikament wurde am {day}, also nach diesem Rezept, ärztlich geändert. Wenn Sie es senden, erfährt die Apotheke das.",
@@ -68,7 +69,9 @@ export default {
   "medicines.allow.done": "Die Datei ist gespeichert. Schicken Sie sie an {who}, zum Beispiel per Mail.",
   "medicines.cancel": "Stornieren",
   "medicines.cancel.means": "Keine Apotheke kann es danach noch abgeben. Das lässt sich nicht rückgängig machen.",
-  "medicines.cancel.shows": "Alle Institutionen des Netzes können sehen, dass Sie ein Rezept von {who} storniert haben, aber nicht, für welches Medikament.",
+  "medicines.cancel.issuer": "{who} storniert es für Sie. Die anderen Institutionen sehen Ihren Namen daher nicht.",
+  "medicines.cancel.myself": "Selbst stornieren, weil die Praxis nicht antwortet",
+  "medicines.cancel.shows": "Wenn Sie es selbst stornieren, können alle Institutionen des Netzes sehen, dass Sie ein Rezept von {who} storniert haben, aber nicht, für welches Medikament.",
   "medicines.forget": "Aus dieser Liste nehmen",
   "medicines.forget.means": "Das Rezept bleibt, wie es ist. Um es hier wieder zu sehen, brauchen Sie seinen Code.",
 
@@ -161,6 +164,7 @@ export default {
 
 
   "refused.prescription.bad_code": "Das ist nicht der Code eines Rezepts. Vergleichen Sie ihn Zeichen für Zeichen mit Ihrem Rezept.",
+  "refused.portal.cancellation_waits": "Die Praxis hat Ihre Anfrage, hat das Rezept aber noch nicht storniert. Das geschieht automatisch. Bis dahin kann jeder, der den Code hat, das Medikament abholen.",
   "refused.prescription.look_only": "Mit diesem Code kann man nur nachsehen und nichts abholen. Nehmen Sie den, der auf Ihrem Rezept steht.",
   "refused.prescription.unknown": "Kein Rezept hat noch diesen Code. Fragen Sie dort nach, wo Sie ihn bekommen haben.",
   "refused.prescription.with_a_pharmacy": "Eine Apotheke arbeitet gerade daran. Fragen Sie dort nach.",

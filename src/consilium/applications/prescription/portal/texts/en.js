@@ -40,6 +40,7 @@ export default {
   "medicines.send.means": "The pharmacy reserves the prescription and prepares the medicine. You see here when it is ready.",
   "medicines.send.allergies": "Let the pharmacist see the allergies and current medicines",
   "medicines.send.none": "none listed",
+  "medicines.send.incomplete": "These lists may be incomplete, for example if another hospital has an account for you. Tell the pharmacist about all your allergies and medicines.",
   "medicines.send.ordinary": "Sensitive records are not sent, so the pharmacist cannot check them unless you mention them.",
   "medicines.send.stopped": "A doctor stopped this medicine on {day}. If you send the prescription, the pharmacist is told that.",
   "medicines.send.changed": "A doctor changed this medicine on {day}, after this prescription. If you send it, the pharmacist is told that.",
@@ -68,7 +69,9 @@ export default {
   "medicines.allow.done": "The file is saved. Send it to {who}, for example by mail.",
   "medicines.cancel": "Cancel it",
   "medicines.cancel.means": "No pharmacy can give it any more, and this cannot be undone.",
-  "medicines.cancel.shows": "Every institution of the network can see that you cancelled a prescription of {who}, and not which medicine it was.",
+  "medicines.cancel.issuer": "{who} cancels it for you, so the other institutions do not see your name with it.",
+  "medicines.cancel.myself": "Cancel it myself, because the practice does not answer",
+  "medicines.cancel.shows": "If you cancel it yourself, every institution of the network can see that you cancelled a prescription of {who}, and not which medicine it was.",
   "medicines.forget": "Take it off this list",
   "medicines.forget.means": "The prescription stays as it is. To see it here again, you need its code.",
 
@@ -161,6 +164,7 @@ export default {
 
 
   "refused.prescription.bad_code": "This is not a prescription code. Check each character against your slip.",
+  "refused.portal.cancellation_waits": "The practice has your request, but has not cancelled the prescription yet. It will do so automatically. Until then, anyone who has the code can collect the medicine.",
   "refused.prescription.look_only": "This code can only show the prescription. To collect the medicine, use the code on your slip.",
   "refused.prescription.unknown": "No prescription has this code any more. Ask the person who gave it to you.",
   "refused.prescription.with_a_pharmacy": "A pharmacy is processing it. Contact that pharmacy.",

@@ -8,16 +8,19 @@ only the state and its date. If the chart does not open in full, the pharmacist 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, NamedTuple
 
-from consilium.appkit import Desk, PersonChart, sensitivity
+from consilium.appkit import Desk, Node, PersonChart, read_person_chart, sensitivity, terminology_of
 from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.errors import STOPPED
 from consilium.applications.prescription.model.delivery import STOP_UNCHECKED, SharedStop
 from consilium.applications.prescription.model.document import Text, account_of
-from consilium.applications.prescription.routes.decision_lines import CHART_TYPES
 from consilium.applications.prescription.workflows import chart_entries
+from consilium.applications.prescription.workflows.chart_entries import CHART_TYPES
+from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
 from consilium.formats import day_of, decision_records, decision_support, encode_document, strict
 from consilium.ledger.api import Refused
 
@@ -53,6 +56,30 @@ async def require_not_stopped(context: Desk, status: SlipStatus) -> None:
     """Raise Refused `prescription.stopped` if the chart has overruled a prescription."""
     if stop := (await check(context, status)).stop:
         raise STOPPED(f"a prescriber {stop.status} this medicine on {stop.day}")
+
+
+async def require_not_stopped_in_command(
+    dispensing_point: DispensingPoint, node: Node, status: SlipStatus
+) -> None:
+    """Do the same without a gateway, and warn of a stop that came with the patient's order."""
+    session = dispensing_point.session
+
+    async def institution_chart(account: bytes, _: Collection[str]) -> PersonChart:
+        person = await read_person_chart(session, account, await terminology_of(node, session), node)
+        if person is None:
+            raise Refused("gateway.denied", "the institution may not read the chart")
+        return person
+
+    desk = Desk(session, session.identity, Path(), institution_chart=institution_chart)
+    await require_not_stopped(desk, await dispensing_point.with_text(status))
+    if (store := dispensing_point.slips.database_store) is not None:
+        from consilium.applications.prescription.database import (
+            deliveries,  # A folder needs no database layer.
+        )
+
+        order = await store.run(lambda transaction: deliveries.get_order(transaction, status.slip))
+        if order is not None and order.stop is not None:
+            strict.note(order.stop.warning)
 
 
 def _would_show_stop(
