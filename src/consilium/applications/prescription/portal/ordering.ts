@@ -34,7 +34,7 @@ async function loadAttachment(reader: Reader, code: string, found: Found): Promi
   const { medicines, unreached } = await loadMedicines(reader.session, reader.home.thingsOf(reader.patient));
   const source = walletSource(reader);
   // The chart knows of its links, but only the institutions know of merged duplicates.
-  const [others] = await Promise.all([reader.patient === reader.session.identity ? otherAccounts(reader.session) : null, source.whenLoaded()]);
+  const [others] = await Promise.all([reader.patient === reader.session.identity ? otherAccounts(reader.session).catch(() => null) : null, source.whenLoaded()]);
   const isIncomplete = unreached.length > 0 || Boolean(others?.accounts.length) || medicines.some(({ isOrdinary, isSilent }) => isOrdinary && isSilent);
   return attachmentOf(source, { code, found, seen: found.number, medicine: "" }, medicines, isIncomplete);
 }
