@@ -13,7 +13,7 @@ from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, open_wallet, passphrase
 from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.appkit.cli.output import Answer, example, table
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.appkit.cli.signing import institution, person as personal_wallet, signed
 from consilium.appkit.policy.roles import shipped_roles
@@ -155,7 +155,10 @@ async def create_wallet(
     session: Session,
     chosen: Node,
     subject: SubjectArgument,
-    out: Annotated[Path, option("--out FILE", "The new wallet's file. Its owner chooses the passphrase.")],
+    out: Annotated[
+        Path,
+        variant(options.OutFile, "The new wallet's file. Its owner chooses the passphrase.", parser=None),
+    ],
     new_passphrase_file: Annotated[
         Path | None, option("--new-passphrase-file FILE", "A file with the new wallet's passphrase.")
     ] = None,

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from consilium.appkit import Desk, Node, PersonChart, read_person_chart, sensitivity, terminology_of
 from consilium.applications.prescription.client import SlipStatus
-from consilium.applications.prescription.errors import STOPPED
+from consilium.applications.prescription.errors import RESTRICTED, STOPPED
 from consilium.applications.prescription.model.delivery import STOP_UNCHECKED, SharedStop
 from consilium.applications.prescription.model.document import Text, account_of
 from consilium.applications.prescription.workflows import chart_entries
@@ -67,7 +67,7 @@ async def require_not_stopped_in_command(
     async def institution_chart(account: bytes, _: Collection[str]) -> PersonChart:
         person = await read_person_chart(session, account, await terminology_of(node, session), node)
         if person is None:
-            raise Refused("gateway.denied", "the institution may not read the chart")
+            raise RESTRICTED("the institution may not read the chart")
         return person
 
     desk = Desk(session, session.identity, Path(), institution_chart=institution_chart)
