@@ -1,11 +1,14 @@
-"""A search by name does the same work, however many records wait in the queue for the patients in open charts."""
+"""A search by name and the inbox preview no more of a patient's queued records than they need."""
 
+from contextlib import nullcontext
 from unittest import mock
 
 import pytest
 
+from consilium.database.queued_patients import SMALL_BATCH_RECORDS_MAX
 from consilium.gateway.protocols.writes.pending_writes import PendingWrites
 from consilium.gateway.shared.queued.access import QueuedAccess
+from consilium.gateway.shared.queued.notices import QueuedNotices, _Waiting
 from consilium.gateway.shared.queued.previews import Previews
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.preview import ChartPreview
@@ -71,3 +74,30 @@ async def test_a_search_by_name_finds_a_queued_change_of_name_among_other_record
     assert match["meta"]["versionId"] == "2"
     assert await desk.search("Patient?family:exact=Udall") == []
     assert len(await desk.search("Patient?name=Udall&_has:Observation:subject:code=8867-4")) == 1
+
+
+async def previewed_for_notices(desk):
+    account = bytes.fromhex(await desk.chart_id("Patient", "nora"))
+    return len((await desk.writes.queued.previews.of(account, for_notices=True)).records)
+
+
+async def test_the_inbox_previews_ordinary_records_only_once_they_are_late(desk):
+    await queue_pulses(desk, [60, 61])
+    assert await previewed_for_notices(desk) == 0
+    assert len(await desk.search("Observation")) == 2  # A chart shows them at once.
+
+    previews, quorum = desk.writes.queued.previews, mock.Mock(repeatable_work=nullcontext)
+    journal = IntakeJournal(desk.writes.store.database)
+    notices = QueuedNotices(desk.care.north, journal, previews, quorum, None)
+    await notices._handle(_Waiting(bytes.fromhex(await desk.chart_id("Patient", "nora")), 0))
+    assert await previewed_for_notices(desk) == 2
+    await queue_pulses(desk, [62])  # It may correct a record that an item already has.
+    assert await previewed_for_notices(desk) == 3
+
+
+async def test_the_inbox_previews_a_critical_result_in_a_large_batch_at_once(desk):
+    flag = {"system": "http://terminology.hl7.org/CodeSystem/v3-ObservationInterpretation", "code": "HH"}
+    results = [pulse("Patient/nora", beats) for beats in range(60, 60 + SMALL_BATCH_RECORDS_MAX)]
+    results.append(pulse("Patient/nora", 220, interpretation=[{"coding": [flag]}]))
+    await desk.bundle("transaction", *(entry("POST", "Observation", result) for result in results))
+    assert await previewed_for_notices(desk) == len(results)
