@@ -232,38 +232,53 @@ async def an_order_number_protects_a_laboratorys_result_in_either_sequence(regio
 
 
 async def a_result_finds_its_order_through_a_status_message_a_parent_or_its_report(region):
-    async def status_message(patient):
+    async def order(patient):
         await region.send_order(patient, "P1001|")
+
+    async def status_message(patient):
         await region.send_hl7(patient, b"EHR|MAIN", "ORM^O01", "ORC|SC|P1001|F2002||IP")
+
+    async def result(patient):
         await region.send_result(patient, "|F2002")
 
     async def reflex_test(patient, parent_numbers="P1001&EHR"):
         request = f"OBR|1||F2002|SER^Serology^L|||{region.time()}{'|' * 18}F||||{parent_numbers}"
         await region.send_hl7(patient, b"LIS|LAB", "ORU^R01", request, "OBX|1|ST|IB^Blot^L||Reactive||||||F")
 
-    async def parent_order(patient):
-        await region.send_order(patient, "P1001|")
-        await reflex_test(patient)
-
     async def late_parent_report(patient):
         await reflex_test(patient, "^F2001")
         request = f"OBR|1||F2001|HIV1^HIV antibody^L|||{region.time()}{'|' * 18}F"
         await region.send_hl7(patient, b"LIS|LAB", "ORU^R01", request, "OBX|1|NM|IX^Index^L||9||||||F")
 
-    async def report(patient):
-        await region.put_order(patient)
+    async def result_without_order(patient):
         await region.put(
             patient, "Observation", status="final", code={"text": "Blot"}, valueString="Reactive"
         )
+
+    async def report(patient):
         await region.put_report(patient, basedOn=[{"reference": f"ServiceRequest/{patient}"}])
 
-    for send in (status_message, parent_order, late_parent_report, report):
+    for steps in (
+        [order, status_message, result],
+        [status_message, order, result],
+        [result, status_message, order],
+        [order, reflex_test],
+        [late_parent_report],
+        [region.put_order, result_without_order, report],
+        [region.put_order, report, result_without_order],
+        [report, region.put_order, result_without_order],
+    ):
         await region.send_result(patient := await region.patient(), "P1002|F2003", "Unrelated")
-        await send(patient)
+        for send in steps:
+            await send(patient)
         await region.come_to_rest()
-        readable = await region.readable(patient)
-        assert (b"Reactive" in readable, b"Unrelated" in readable) == (False, True), send.__name__
-        assert "Reactive" in str(await region.search("North", patient, "Observation")), send.__name__
+        readable, names = await region.readable(patient), [send.__name__ for send in steps]
+        assert (b"Reactive" in readable, b"Unrelated" in readable) == (False, True), names
+        assert "Reactive" in str(await region.search("North", patient, "Observation")), names
+
+    request = f"OBR|1||F2002|FT4^Free T4^L|||{region.time()}{'|' * 18}X||||P1001^F2001"
+    await region.send_hl7(patient, b"LIS|LAB", "ORU^R01", request, "NTE|1||Haemolysed")
+    assert b"Haemolysed" in await region.readable(patient), "a cancelled reflex test is an ordinary record"
 
 
 async def an_order_from_an_earlier_release_protects_its_old_and_new_results(region):

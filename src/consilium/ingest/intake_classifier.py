@@ -12,10 +12,11 @@ from consilium.contracts.kernel.classes import GENERAL
 from consilium.formats.fhir.strict_json import parse_validated
 from consilium.ingest.classification.classifier import Author, Classified, classify
 from consilium.ingest.classification.links import (
-    ORDER_NUMBER,
     SourcedResource,
     answered_orders,
     listed_results,
+    listing_of,
+    listings_of,
     named_classes,
     own_orders_of,
     plain_reference,
@@ -26,6 +27,7 @@ from consilium.ingest.classification.message_visits import with_message_visits
 from consilium.ingest.classification.part2 import IssuedCredentials, Part2Lookup
 from consilium.ingest.classification.table import Table, network_table
 from consilium.ingest.matching import unread_files
+from consilium.ingest.matching.assigned_numbers import number_pairs_of
 from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.fingerprints import RecordFingerprint
@@ -72,7 +74,7 @@ class ImportClassifier:
             await self._journal.database.write_grouped(
                 self._journal.note_dependencies, patient, prepared.sources
             )
-        if prepared.has_earlier_results:
+        if prepared.listings:  # Those results may be in the chart already.
             await self._journal.database.write_grouped(self._journal.queue_reclassification, patient)
         if prepared.assigned_numbers or any(
             classification.classes != (GENERAL,) for classification in prepared.classified
@@ -151,7 +153,7 @@ class ImportClassifier:
         sourced_resources = _sourced(entry for entry, _ in sensitive_entries)
         classes_by_name = named_classes(
             sourced_resources, [classes for _, classes in sensitive_entries], self.table
-        ) | dict(prepared.assigned_numbers)
+        ) | {**prepared.assigned_numbers, **prepared.listings}
         self._run_classes_by_patient.setdefault(patient, {}).update(classes_by_name)
         return classes_by_name
 
@@ -159,7 +161,7 @@ class ImportClassifier:
         """Classify a bundle's entries in the calling thread, using the categories of the patient's earlier imports."""
         sourced_resources = _sourced(bundle.entries)
         sources = self._sources(sourced_resources)
-        number_pairs = _number_pairs(bundle)
+        number_pairs = number_pairs_of(entry.version for entry in bundle.entries)
         classes_by_reference = self._linked_classes(patient, sourced_resources, sources.union(*number_pairs))
         resources = [sourced_resource.resource for sourced_resource in sourced_resources]
         if bundle.beside is not None:
@@ -178,13 +180,35 @@ class ImportClassifier:
             prepared,
             sources=frozenset(name for name in outside_sources if name[:1] != "#"),
             assigned_numbers=assigned_numbers,
-            has_earlier_results=any(
-                classification.classes != (GENERAL,)
-                and own_orders_of(resource)
-                and not outside_sources.isdisjoint(listed_results(resource))
-                for resource, classification in zip(resources, prepared.classified, strict=True)
-            ),
+            listings=self._listings(sourced_resources, prepared, classes_by_reference, outside_sources),
         )
+
+    def _listings(
+        self,
+        resources: list[SourcedResource],
+        prepared: Prepared,
+        earlier_classes: Mapping[str, tuple[int, ...]],
+        outside_sources: set[str],
+    ) -> dict[str, tuple[int, ...]]:
+        """Return the categories that the orders of a bundle's reports give to results outside the bundle."""
+        classes = [classification.classes for classification in prepared.classified]
+        outside_results = [
+            (resource, name)
+            for (_, resource), resource_classes in zip(resources, classes, strict=True)
+            if resource_classes != (GENERAL,)
+            for name in outside_sources.intersection(listed_results(resource))
+        ]
+        if not outside_results:
+            return {}
+        known_classes = earlier_classes, named_classes(resources, classes, self.table)
+        listings: dict[str, tuple[int, ...]] = {}
+        for report, name in outside_results:
+            orders = own_orders_of(report)
+            if codes := {
+                code for known in known_classes for order in orders for code in known.get(order, ())
+            }:
+                listings[listing_of(name)] = tuple(sorted(codes.union(listings.get(listing_of(name), ()))))
+        return listings
 
     def classify_stored(
         self, bundle: Bundle, patient: bytes, author: Author, birth_date: str, screens_letters: bool
@@ -207,23 +231,14 @@ class ImportClassifier:
         self, patient: bytes, resources: list[SourcedResource], sources: set[str]
     ) -> dict[str, tuple[int, ...]]:
         references = sources.union(
-            *(answered_orders(resource) + own_orders_of(resource) for _, resource in resources)
+            *(answered_orders(resource) + own_orders_of(resource) for _, resource in resources),
+            *(listings_of(resource, self.table) for resource in resources),
         )
         run_classes = self._run_classes_by_patient.get(patient, {})
         return run_classes | {
             name: tuple(sorted({*classes, *run_classes.get(name, ())}))
             for name, classes in self._earlier_classes.by_reference(patient, references).items()
         }
-
-
-def _number_pairs(bundle: Bundle) -> set[tuple[str, ...]]:
-    """Return the names of both numbers of each order whose status message states two."""
-    return {
-        tuple(f"{ORDER_NUMBER}|{number}" for number in change.numbers)
-        for entry in bundle.entries
-        for change in (entry.version.statuses if entry.version else ())
-        if change.numbers
-    }
 
 
 def _shared_classes(

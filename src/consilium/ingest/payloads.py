@@ -52,8 +52,8 @@ class Prepared:
     """The names outside the bundle from which its entries inherit categories."""
     assigned_numbers: Mapping[str, tuple[int, ...]] = dataclasses.field(default_factory=dict)
     """The categories of the order numbers that status messages have given to sensitive orders, by name."""
-    has_earlier_results: bool = False
-    """Whether a sensitive report with an order lists results outside the bundle, which may inherit from that order."""
+    listings: Mapping[str, tuple[int, ...]] = dataclasses.field(default_factory=dict)
+    """The categories that sensitive orders give to the results that their reports list outside the bundle, by name."""
 
 
 def prepare(

@@ -44,14 +44,16 @@ from consilium.ingest.classification.letters import (
     is_report_text,
 )
 from consilium.ingest.classification.links import (
-    ORDER_NUMBER,
+    LISTED_RESULT,
     RECEIVED_ORDER,
+    SHARED_NAMES,
     SourcedResource as SourcedResource,
     answered_orders,
     is_cancellation,
     is_document,
     link_elements,
     listed_results,
+    listings_of,
     names_of,
     orders_for_result,
     own_orders_of,
@@ -491,12 +493,15 @@ def _follow_links(
 ) -> None:
     """Propagate categories along links until nothing changes. A report's results share its links to orders."""
     index_by_reference = targets(resources, table)
-    order_indexes: dict[str, list[int]] = {}  # Several orders can share a number.
+    indexes_by_number: dict[str, list[int]] = {}  # Several orders or reports can share a number.
+    has_listings = any(name.startswith(LISTED_RESULT) for name in classes_by_reference)
     for index, sourced_resource in enumerate(resources):
-        if sourced_resource.resource.get("resourceType") == "ServiceRequest":
+        if sourced_resource.resource.get("resourceType") in ("ServiceRequest", "DiagnosticReport"):
             for name in names_of(sourced_resource, table):
-                if name.startswith(ORDER_NUMBER):
-                    order_indexes.setdefault(name, []).append(index)
+                if name.startswith(SHARED_NAMES):
+                    indexes_by_number.setdefault(name, []).append(index)
+        elif has_listings:
+            evidence_list[index].links += tuple(listings_of(sourced_resource, table))
         if order_names := own_orders_of(sourced_resource.resource):
             for answer_index in _with_listed_results(index, resources, index_by_reference):
                 has_own_order = bool(resources[answer_index].resource.get("basedOn"))
@@ -517,7 +522,7 @@ def _follow_links(
         has_changed = False
         for evidence in evidence_list:
             for reference in evidence.links:
-                for target_index in order_indexes.get(reference, (index_by_reference.get(reference),)):
+                for target_index in indexes_by_number.get(reference, (index_by_reference.get(reference),)):
                     if target_index is not None and evidence_list[target_index].classes:
                         has_changed |= _inherit(evidence, evidence_list[target_index], reference)
 

@@ -18,12 +18,15 @@ from consilium.ingest.classification.classifier import label_classes
 from consilium.ingest.classification.letters import is_narrative
 from consilium.ingest.classification.links import (
     ORDER_NUMBER,
+    SHARED_NAMES,
     SourcedResource,
     answered_orders,
     listed_results,
+    listing_of,
     names_of,
     orders_for_result,
     own_orders_of,
+    passed_categories,
     plain_reference,
     sources_of,
 )
@@ -46,6 +49,7 @@ class StoredRecord:
         is_narrative: Whether it is a letter, which also inherits from the visit in its HL7 v2 message.
         has_own_order: Whether it names an order itself, and not only through its report.
         gained: The categories that it lacks, and must get.
+        listings: The categories that its orders give to the results that it lists and the chart lacks, by name.
     """
 
     categories: frozenset[int]
@@ -59,6 +63,7 @@ class StoredRecord:
     is_narrative: bool = False
     has_own_order: bool = False
     gained: set[int] = field(default_factory=set)
+    listings: dict[str, set[int]] = field(default_factory=dict)
 
     def describe(self, sourced_resource: SourcedResource, table: Table) -> None:
         """Add the names and links in the record's content."""
@@ -89,10 +94,20 @@ def inherit(records: Sequence[StoredRecord], noted_categories: Mapping[str, Coll
 
     def targets(record: StoredRecord, name: str) -> set[StoredRecord]:
         named_records = records_by_name.get(name, set())
-        if name.startswith(ORDER_NUMBER):  # Several orders can share a number.
+        if name.startswith(SHARED_NAMES):
             return named_records
         # Different files can use one name for different records.
         return {other for other in named_records if _shared_bundles(record, other)} or named_records
+
+    def categories_of(record: StoredRecord, name: str) -> set[int]:
+        sources = targets(record, name)
+        return set(noted_categories.get(name, ())).union(
+            *(source.gained for source in sources),
+            *(
+                passed_categories(name, source.categories, is_labelled=bool(source.labelled))
+                for source in sources
+            ),
+        )
 
     def with_listed_results(record: StoredRecord) -> set[StoredRecord]:
         answers, unvisited = {record}, [record]
@@ -116,7 +131,8 @@ def inherit(records: Sequence[StoredRecord], noted_categories: Mapping[str, Coll
                 dependents[source].append(record)
                 # Within one import, a document that is restricted only as free text restricts nothing else.
                 is_settled = any(map(source.is_sensitive_by_bundle.get, _shared_bundles(record, source)))
-                record.gain(source.categories - {RESTRICTED} if is_settled else source.categories)
+                categories = passed_categories(name, source.categories, is_labelled=bool(source.labelled))
+                record.gain(categories - {RESTRICTED} if is_settled else categories)
         if order_categories := {code for name in record.orders for code in noted_categories.get(name, ())}:
             for answer in with_listed_results(record):
                 answer.gain(order_categories)
@@ -124,12 +140,18 @@ def inherit(records: Sequence[StoredRecord], noted_categories: Mapping[str, Coll
     while changed_records:
         source = changed_records.pop()
         changed_records += [record for record in dependents[source] if record.gain(source.gained)]
+    for record in records:
+        if missing_results := [name for name in record.members if not targets(record, name)]:
+            categories = {code for name in record.own_orders for code in categories_of(record, name)}
+            record.listings = dict.fromkeys(map(listing_of, missing_results), categories)
 
 
 def names_to_note(records: Sequence[StoredRecord]) -> dict[str, list[int]]:
     """Return the categories that names have gained, and all those of order numbers, which 0.4.0 did not note."""
     categories_by_name: defaultdict[str, set[int]] = defaultdict(set)
     for record in records:
+        for name, categories in record.listings.items():
+            categories_by_name[name] |= categories
         for name in record.names:
             categories_by_name[name] |= record.gained
             if name.startswith(ORDER_NUMBER):

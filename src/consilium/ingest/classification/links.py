@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from consilium.contracts.kernel.classes import GENERAL
+from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
 from consilium.formats.dicom.layout import batches_of, uid_of
 from consilium.formats.fhir import orders
 from consilium.formats.fhir.referrals import DOCUMENT_TYPES, RESULT_TYPES, with_focus
@@ -32,6 +32,14 @@ PARENT_NUMBER: Final = "parent-number"
 """The prefix of the name by which a reflex test refers to the report that caused it. Other reports with the same number
 inherit nothing from that report, because a laboratory may give one number to all tests of a sample.
 """
+_UNPLACED_PARENT: Final = f"{PARENT_NUMBER}-without-placer"
+"""That prefix for a report without a placer number. A reflex test that states both numbers of its parent uses the
+filler's only with this prefix, because the placer's tells the tests of one sample apart.
+"""
+SHARED_NAMES: Final = (ORDER_NUMBER, PARENT_NUMBER)
+"""The prefixes of the names that several records of a chart can have at once."""
+LISTED_RESULT: Final = "listed-result"
+"""The prefix of the name under which the categories of a report's orders wait for a result that has not arrived."""
 _ORDER_NUMBER_TYPES: Final = frozenset({"PLAC", "FILL", "ACSN"})
 RECEIVED_ORDER: Final = "received-order"
 """The prefix of the names under which the categories of another member's referral or order are remembered."""
@@ -44,13 +52,9 @@ class SourcedResource(NamedTuple):
     resource: Mapping[str, Any]
 
 
-_REPORT_TEXTS: Final = (
-    "conclusionCode",
-    "presentedForm",
-    "media",
-    "text",
-    "contained",
-    "extension",
+_REPORT_TEXTS: Final = ("conclusionCode", "presentedForm", "media", "text", "extension")
+_BARE_ORDER_ELEMENTS: Final = frozenset(
+    {"resourceType", "id", "identifier", "basedOn", "status", "intent", "subject", "code"}
 )
 COMMENT_CHARS_MAX: Final = 500
 """A longer conclusion is a report's narrative, and no comment on its cancellation."""
@@ -62,7 +66,19 @@ def is_cancellation(resource: Mapping[str, Any]) -> bool:
         return False
     comment = text(resource.get("conclusion"))
     return (
-        len(comment) <= COMMENT_CHARS_MAX and is_plain(comment) and not any(map(resource.get, _REPORT_TEXTS))
+        len(comment) <= COMMENT_CHARS_MAX
+        and is_plain(comment)
+        and not any(map(resource.get, _REPORT_TEXTS))
+        and all(map(_is_bare_order, parts(resource.get("contained"))))
+    )
+
+
+def _is_bare_order(resource: Mapping[str, Any]) -> bool:
+    """Return whether a contained resource is an order that only states numbers, such as those of its parent."""
+    return (
+        resource.get("resourceType") == "ServiceRequest"
+        and resource.keys() <= _BARE_ORDER_ELEMENTS
+        and not any(concept.get("text") or concept.get("coding") for concept in parts(resource.get("code")))
     )
 
 
@@ -88,7 +104,7 @@ def sources_of(resource: Mapping[str, Any], table: Table) -> list[str]:
     resource_type = resource.get("resourceType")
     names = [] if resource_type == "AllergyIntolerance" else list(links_of(resource, table))
     if resource_type == "DiagnosticReport":
-        names += [f"{PARENT_NUMBER}|{number}" for number in _parent_numbers(resource)]
+        names += _parent_reports(resource)
     if resource_type == "ImagingStudy" and batches_of(resource):
         names.append(f"{ORDER_NUMBER}|urn:oid:{uid_of(resource)}")
         names += [
@@ -138,7 +154,8 @@ def names_of(sourced_resource: SourcedResource, table: Table) -> list[str]:
         prefix = VISIT_NUMBER if resource_type == "Encounter" else ORDER_NUMBER
         names += [f"{prefix}|{number.get('value')}" for number in parts(resource.get("identifier"))]
     if resource_type == "DiagnosticReport":
-        names += [f"{PARENT_NUMBER}|{number}" for number in _order_numbers([resource])]
+        prefixes = (PARENT_NUMBER,) if _placer_numbers([resource]) else (PARENT_NUMBER, _UNPLACED_PARENT)
+        names += [f"{prefix}|{number}" for prefix in prefixes for number in _order_numbers([resource])]
     if resource_type == "ServiceRequest":
         studies = (
             link for link in parts(resource.get("supportingInfo")) if link.get("type") == "ImagingStudy"
@@ -158,8 +175,19 @@ def named_classes(
     classes_by_name: dict[str, tuple[int, ...]] = {}
     for sourced_resource, resource_classes in zip(resources, classes, strict=True):
         for name in names_of(sourced_resource, table) if resource_classes != (GENERAL,) else ():
-            classes_by_name[name] = tuple(sorted({*classes_by_name.get(name, ()), *resource_classes}))
+            is_labelled = any(meta.get("security") for meta in parts(sourced_resource.resource.get("meta")))
+            if passed := passed_categories(name, resource_classes, is_labelled=is_labelled):
+                classes_by_name[name] = tuple(sorted({*classes_by_name.get(name, ()), *passed}))
     return classes_by_name
+
+
+def passed_categories(name: str, categories: Iterable[int], *, is_labelled: bool) -> set[int]:
+    """Return those of a record's categories that others inherit through one of its names.
+
+    A culture's report that is restricted only as an unread document must not hide the susceptibilities.
+    """
+    is_kept_back = name.startswith(PARENT_NUMBER) and not is_labelled
+    return set(categories) - ({RESTRICTED} if is_kept_back else set())
 
 
 def order_names(references: Iterable[str], order_numbers: Iterable[tuple[str, str]]) -> list[str]:
@@ -193,11 +221,11 @@ def own_orders_of(resource: Mapping[str, Any]) -> list[str]:
         )
         return [f"{ORDER_NUMBER}|{number}" for number in _order_numbers([*links, *parents])]
     numbers = _order_numbers([*links, resource, *parts(resource.get("imagingStudy"))])
-    parent_numbers = _parent_numbers(resource)
+    parent_numbers = _order_numbers(_parent_links(resource))
     references = (plain_reference(text(link.get("reference"))) for link in links)
     return [
         *(f"{ORDER_NUMBER}|{number}" for number in (*numbers, *parent_numbers)),
-        *(f"{PARENT_NUMBER}|{number}" for number in parent_numbers),
+        *_parent_reports(resource),
         *(reference for reference in references if reference and not reference.startswith("#")),
         *(name for link in links for name in _identifiers(link.get("identifier"))),
     ]
@@ -205,7 +233,7 @@ def own_orders_of(resource: Mapping[str, Any]) -> list[str]:
 
 def orders_for_result(report_orders: Sequence[str], *, has_own_order: bool) -> Sequence[str]:
     """Return those of a report's orders that a listed result shares. A report can answer several orders at once."""
-    numbers = [name for name in report_orders if name.startswith((ORDER_NUMBER, PARENT_NUMBER))]
+    numbers = [name for name in report_orders if name.startswith(SHARED_NAMES)]
     return numbers if has_own_order else report_orders
 
 
@@ -213,6 +241,19 @@ def listed_results(resource: Mapping[str, Any]) -> list[str]:
     """Return the names of the results that a report or a panel lists."""
     links = (*parts(resource.get("result")), *parts(resource.get("hasMember")))
     return [plain_reference(text(link["reference"])) for link in links if "reference" in link]
+
+
+def listings_of(sourced_resource: SourcedResource, table: Table) -> list[str]:
+    """Return the names through which an Observation without an order inherits from an earlier report's orders."""
+    resource = sourced_resource.resource
+    if resource.get("resourceType") != "Observation" or resource.get("basedOn"):
+        return []
+    return [listing_of(name) for name in names_of(sourced_resource, table)]
+
+
+def listing_of(result_name: str) -> str:
+    """Return the name that says that a report lists a result. `plain_reference` leaves it unchanged."""
+    return f"{LISTED_RESULT}|{result_name}|"
 
 
 def _order_numbers(elements: Iterable[Mapping[str, Any]]) -> list[str]:
@@ -225,14 +266,33 @@ def _order_numbers(elements: Iterable[Mapping[str, Any]]) -> list[str]:
     ]
 
 
-def _parent_numbers(report: Mapping[str, Any]) -> list[str]:
-    """Return the numbers of the orders on which the order that a report contains is based."""
-    return _order_numbers(
+def _placer_numbers(elements: Iterable[Mapping[str, Any]]) -> set[str]:
+    numbers = (number for element in elements for number in parts(element.get("identifier")))
+    return {
+        str(number["value"])
+        for number in numbers
+        if number.get("value") and "PLAC" in code(number.get("type"))
+    }
+
+
+def _parent_links(report: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return the References to the orders on which the order that a report contains is based."""
+    return [
         link
         for order in parts(report.get("contained"))
         if order.get("resourceType") == "ServiceRequest"
         for link in parts(order.get("basedOn"))
-    )
+    ]
+
+
+def _parent_reports(report: Mapping[str, Any]) -> list[str]:
+    """Return the names of the reports that caused a reflex test."""
+    links = _parent_links(report)
+    placer_numbers = _placer_numbers(links)
+    return [
+        f"{_UNPLACED_PARENT if placer_numbers and number not in placer_numbers else PARENT_NUMBER}|{number}"
+        for number in _order_numbers(links)
+    ]
 
 
 def _add_references(

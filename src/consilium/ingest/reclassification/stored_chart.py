@@ -22,7 +22,8 @@ from consilium.ingest.classification.inheritance import StoredRecord, inherit
 from consilium.ingest.classification.links import SourcedResource, plain_reference
 from consilium.ingest.classification.message_visits import visit_names
 from consilium.ingest.classification.table import Table
-from consilium.ingest.matching.fingerprints import RecordFingerprint
+from consilium.ingest.matching.assigned_numbers import number_pairs_in
+from consilium.ingest.matching.fingerprints import RecordFingerprint, original_bytes
 from consilium.ingest.matching.reconciliation import OwnRecord, read_versions
 from consilium.ingest.matching.record_index import RecordIndex, last_record
 from consilium.ingest.revisions import categories_of
@@ -58,6 +59,7 @@ class StoredChart:
         self._table = table
         self._general_id = b""
         self._visits_by_letter: dict[str, list[str]] = {}
+        self._assigned_numbers: dict[str, set[str]] = {}
 
     async def load(self, index: RecordIndex, noted_by_name: NotedCategories) -> None:
         """Read the records, and set the categories that each has gained."""
@@ -162,6 +164,9 @@ class StoredChart:
             record.stored.describe(
                 SourcedResource(own_record.header.full_url or None, own_record.resource), self._table
             )
+            for names in number_pairs_in(original_bytes(own_record.resource)):
+                for name in names:
+                    self._assigned_numbers.setdefault(name, set()).update(names)
             if self._table.screens_letters:
                 self._visits_by_letter |= visit_names(own_record.resource)
 
@@ -186,6 +191,10 @@ class StoredChart:
         }
         for record in self.records.values():
             stored = record.stored
+            assigned_names = {
+                other for name in stored.names for other in self._assigned_numbers.get(name, ())
+            }
+            stored.names += assigned_names.difference(stored.names)
             if stored.is_narrative:
                 stored.sources += self._visits_by_letter.get(plain_reference(record.version.reference), ())
             if record.version.record in moved_ids:  # A person has chosen its categories.

@@ -14,6 +14,11 @@ REPORT = {
     "conclusion": "Haemolysed. Please collect again.",
 }
 HIV_ORDER = {"resourceType": "ServiceRequest", "id": "order", "code": {"text": "HIV antibody"}}
+REFLEX_ORDER = {
+    "resourceType": "ServiceRequest",
+    "id": "order",
+    "basedOn": [{"identifier": {"value": "P-0"}}],
+}
 
 
 @pytest.fixture(params=[False, True], ids=["restricted letters", "screened letters"])
@@ -31,6 +36,10 @@ def test_only_a_sensitive_comment_hides_a_cancellation(table):
     assert categories_of(REPORT | {"conclusion": "Collect again. She has HIV."}, table) == ("hiv",)
 
 
+def test_a_cancelled_reflex_test_is_general(table):
+    assert categories_of(REPORT | {"contained": [REFLEX_ORDER]}, table) == ("general",)
+
+
 def test_the_cancellation_of_a_sensitive_order_has_its_category(table):
     linked_report = REPORT | {"basedOn": [{"reference": "ServiceRequest/order"}]}
     assert categories_of(linked_report, table, HIV_ORDER) == ("hiv",)
@@ -44,8 +53,10 @@ def test_the_cancellation_of_a_sensitive_order_has_its_category(table):
         {"status": "final"},
         {"conclusion": "No change. " * COMMENT_CHARS_MAX},
         {"conclusion": "<html><body><p>No change.</p></body></html>"},
+        {"contained": [REFLEX_ORDER | {"note": [{"text": "No change."}]}]},
+        {"contained": [REFLEX_ORDER | {"code": {"text": "No change."}}]},
     ],
-    ids=["final", "long", "markup"],
+    ids=["final", "long", "markup", "an order's note", "an order's text"],
 )
 def test_a_narrative_stays_restricted(changes):
     assert categories_of(REPORT | changes, network_table()) == ("restricted",)

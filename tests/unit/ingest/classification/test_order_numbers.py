@@ -2,7 +2,7 @@
 
 import pytest
 
-from consilium.contracts.kernel.classes import GENERAL, HIV
+from consilium.contracts.kernel.classes import GENERAL, HIV, RESTRICTED
 from consilium.ingest.classification.classifier import classify
 from consilium.ingest.classification.inheritance import StoredRecord, inherit
 from consilium.ingest.classification.links import SourcedResource, named_classes
@@ -10,6 +10,12 @@ from consilium.ingest.classification.table import network_table
 
 BARE_NUMBER = {"value": "P1"}
 PLACER_NUMBER = {"type": {"coding": [{"code": "PLAC"}]}, "system": "urn:laboratory", "value": "P1"}
+
+RESTRICTING_LABEL = {
+    "meta": {
+        "security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "R"}]
+    }
+}
 
 
 def order(test_name):
@@ -50,9 +56,12 @@ def after_the_orders(orders, answers):
 
 def before_the_orders(orders, answers):
     records = []
-    for resource, classes in zip([*answers, *orders], classes_of(answers) + classes_of(orders), strict=True):
-        records.append(StoredRecord(frozenset(classes) - {GENERAL}, {}, []))
-        records[-1].describe(SourcedResource(None, resource), network_table())
+    for bundle_id, resources in ((b"answers", answers), (b"orders", orders)):
+        for resource, classes in zip(resources, classes_of(resources), strict=True):
+            records.append(
+                StoredRecord(frozenset(classes) - {GENERAL}, {bundle_id: classes != (GENERAL,)}, [])
+            )
+            records[-1].describe(SourcedResource(None, resource), network_table())
     inherit(records, {})
     return [tuple(sorted(record.gained)) or (GENERAL,) for record in records[: len(answers)]]
 
@@ -99,6 +108,43 @@ def test_a_reflex_test_inherits_from_its_parent(arrive, parent):
     answers = report_with_results({"value": "P2"})
     answers[0]["contained"] = [{"resourceType": "ServiceRequest", "basedOn": [{"identifier": BARE_NUMBER}]}]
     assert arrive([parent], answers) == [(HIV,)] * 3
+
+
+def numbers(placer, filler):
+    return [
+        {"type": {"coding": [{"code": number_type}]}, "value": number}
+        for number_type, number in (("PLAC", placer), ("FILL", filler))
+        if number
+    ]
+
+
+def reflex_test(parent_numbers, own_number="F9"):
+    answers = report_with_results({"value": own_number})
+    links = [{"identifier": number} for number in parent_numbers]
+    answers[0]["contained"] = [{"resourceType": "ServiceRequest", "basedOn": links}]
+    return answers
+
+
+@pytest.mark.parametrize(
+    ("hiv_placer", "named_placer", "category"),
+    [("P1", "P1", HIV), ("P1", "P2", GENERAL), ("", "P1", HIV), ("P1", "", HIV)],
+)
+def test_the_placer_number_tells_the_parents_of_one_sample_apart(arrive, hiv_placer, named_placer, category):
+    thyroid_report = HIV_REPORT | {"code": {"text": "TSH"}, "identifier": numbers("P2", "F1")}
+    parents = [thyroid_report, HIV_REPORT | {"identifier": numbers(hiv_placer, "F1")}]
+    assert arrive(parents, reflex_test(numbers(named_placer, "F1"))) == [(category,)] * 3
+
+
+def test_a_reflex_test_may_have_its_parents_number(arrive):
+    assert arrive([HIV_REPORT], reflex_test([BARE_NUMBER], own_number="P1")) == [(HIV,)] * 3
+
+
+@pytest.mark.parametrize(("label", "category"), [({}, GENERAL), (RESTRICTING_LABEL, RESTRICTED)])
+def test_an_unread_parent_restricts_a_reflex_test_only_by_a_label(arrive, label, category):
+    scan = {"presentedForm": [{"contentType": "application/pdf", "data": "JVBERi0xLjQK"}]}
+    culture = order("Urine culture") | {"resourceType": "DiagnosticReport"} | scan | label
+    assert classes_of([culture]) == [(RESTRICTED,)]
+    assert arrive([culture], reflex_test([BARE_NUMBER])) == [(category,)] * 3
 
 
 def test_a_child_order_inherits_from_its_parent(arrive):
