@@ -94,11 +94,11 @@ def may_read_state(credentials: Credentials, key: bytes, state: StateReader) -> 
     if key.startswith(keys.DECISION):  # It concerns several patients, so only its reader sees it.
         decision = access.DECISIONS.decode(state.get(key) or b"")
         return caller is not None and caller in (decision.reader, decision.institution)
-    for patient in patients:
-        if (reader := invited_reader(credentials, patient, state)) and reader.is_fully_blocked(
-            state, patient
-        ):
-            return False  # A permit for a partner's hospital outlasts the block of one of its clinicians.
+    # A permit for a partner's hospital outlasts the block of one of its clinicians. An entry can also concern a
+    # second patient, such as the caller herself, and somebody else's block must not hide it.
+    open_patients = [patient for patient in patients if not _has_shut_out(credentials, patient, state)]
+    if patients and not open_patients:
+        return False
     visitor = visitor_of(credentials, state)
     if key.startswith(AUTHOR_PREFIXES) and caller is not None and caller != patients[0]:
         if visitor is None and not _acts_for(state, caller, patients[0], credentials):
@@ -113,7 +113,12 @@ def may_read_state(credentials: Credentials, key: bytes, state: StateReader) -> 
         party = possible_ids[-1]
         if party != EVERYBODY and _identity_kind(state, party) not in (identity.PATIENT, identity.GUEST):
             return False
-    return any(_acts_for(state, caller, patient, credentials) for patient in patients)
+    return any(_acts_for(state, caller, patient, credentials) for patient in open_patients)
+
+
+def _has_shut_out(credentials: Credentials, patient: bytes, state: StateReader) -> bool:
+    reader = invited_reader(credentials, patient, state)
+    return reader is not None and reader.is_fully_blocked(state, patient)
 
 
 def patients_of_key(state: StateReader, key: bytes) -> list[bytes]:

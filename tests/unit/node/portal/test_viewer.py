@@ -112,6 +112,18 @@ async def test_a_blocked_relative_sees_the_ledger_only_while_she_may_read_some_r
     assert await listener.allows(AUNT, "state.get", key=CHART) == is_allowed
 
 
+async def test_a_blocked_relative_still_sees_what_she_and_her_ward_have_granted_to_the_blocker(listener):
+    listener.world.ok(NORTH, listener.world.enrolment(AUNT, NORTH, "patient"))
+    listener.world.ok(PETRA, kit.granting("aunt", AUNT, purposes=["PATRQT"]), care.appointing(PAUL))
+    for blocked in (PETRA, PAUL):
+        listener.world.ok(
+            AUNT,
+            kit.granting(f"block {blocked.id.hex()}", blocked, patient=AUNT, effect="deny", purposes=None),
+        )
+        assert await listener.allows(blocked, "state.get", key=(keys.GRANTS + PETRA.id + AUNT.id).hex())
+        assert not await listener.allows(blocked, "state.get", key=(keys.GRANTS + AUNT.id + NORTH.id).hex())
+
+
 async def test_the_hosts_staff_work_without_the_database_and_are_logged_later(listener, monkeypatch):
     monkeypatch.setattr(lookups, "OUTAGE_S", 0)
     listener.database_error = Refused("database.unreachable")
