@@ -44,10 +44,14 @@ def redirected(changes: Sequence[Change], account: bytes) -> tuple[Change, ...]:
         if resource.kind != "Patient"
         for name in resource.about
     }
-    if (
-        len(patient_indexes) > 1
-        or len({reference_names.tail(name) or name for name in patient_references}) > 1
-    ):
+    patient_names = {reference_names.tail(name) or name for name in patient_references} | {
+        json.dumps(resource.value[name], sort_keys=True, default=str)
+        for resource in checked_by_index.values()
+        if not resource.about
+        for name in resource.value.keys() & ABOUT
+        if _is_unlinked_patient(resource.value[name])
+    }
+    if len(patient_indexes) > 1 or len(patient_names) > 1:
         raise Refused("bundle.several_patients", "only one patient's records can be assigned to an account")
     account_reference = f"Patient/{account.hex()}"
 
@@ -70,8 +74,14 @@ def _with_subject(resource: bytes, account_reference: str) -> bytes:
     subjects = {
         name: msgspec.Raw(msgspec.json.encode({"reference": account_reference}))
         for name in elements.keys() & ABOUT
-        if isinstance(subject := msgspec.json.decode(elements[name]), dict)
-        and subject.get("type", "Patient") == "Patient"
-        and str(subject.get("reference", "Patient?")).startswith("Patient?")
+        if _is_unlinked_patient(msgspec.json.decode(elements[name]))
     }
     return msgspec.json.encode(elements | subjects) if subjects else resource
+
+
+def _is_unlinked_patient(subject: object) -> bool:
+    return (
+        isinstance(subject, dict)
+        and subject.get("type", "Patient") == "Patient"
+        and str(subject.get("reference", "Patient?")).startswith("Patient?")
+    )

@@ -162,6 +162,20 @@ def test_a_redirection_changes_only_the_references_to_the_patient():
         redirected([Change("a", pulse(61)), Change("b", pulse(62, "8", "Patient/2"))], bytes(16))
 
 
+@pytest.mark.parametrize("first_subject", [{"display": "Ada Lovelace"}, {"reference": "Patient/1"}])
+def test_a_redirection_does_not_join_patients_who_are_named_without_a_reference(first_subject):
+    first, second = (
+        Change("a", pulse(61, subject=first_subject)),
+        Change("b", pulse(62, "8", subject=first_subject)),
+    )
+    assert all(
+        b"Patient/" + b"0" * 32 in change.resource for change in redirected([first, second], bytes(16))
+    )
+    stranger = Change("b", pulse(62, "8", subject={"display": "Charles Babbage"}))
+    with pytest.raises(Refused, match=r"bundle\.several_patients"):
+        redirected([first, stranger], bytes(16))
+
+
 async def test_a_file_with_an_invalid_entry_is_held_for_review_and_fully_imported_after_an_edit(
     office, tmp_path
 ):
