@@ -412,7 +412,7 @@ export default {
   "devices.other_patient": ["A reading names one patient, but its device was assigned to another. Nothing in the request was stored.", "Correct the device's assignment, or the patient in the sending system."],
   "devices.revoked_device": ["The device was reported stolen, lost or broken, so its readings are rejected.", "If it was found and works correctly, assign it again with `consilium devices bind`."],
   "devices.too_many": ["The file contains more readings than can be read in one import.", "Split the file, for example by day. The message gives the limit."],
-  "devices.unconfirmed": ["A restore may have lost a later assignment of this device, so its readings wait and raise no alert.", "Repeat the assignments and releases since the backup, and then run `consilium devices confirm`."],
+  "devices.unconfirmed": ["A restore may have lost a later assignment of this device, so its readings wait outside the chart.", "Repeat the assignments and releases since the backup, and then run `consilium devices confirm`."],
   "devices.unknown_device": ["No device has this serial number or identifier.", "List the devices with `consilium devices list`. Use the printed serial number or the identifier that the device sends."],
   "devices.unknown_look": ["No open alert has this id. It was never raised or is already closed.", "List the open alerts with `consilium devices looks`."],
   "devices.unknown_name": ["No monitoring plan has this name.", "List the monitoring plans with `consilium devices plans`."],

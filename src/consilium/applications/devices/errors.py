@@ -118,7 +118,7 @@ WHOSE_IS_UNKNOWN: Final = Refusal(
 )
 UNCONFIRMED: Final = Refusal(
     "devices.unconfirmed",
-    "A restore may have lost a later assignment of this device, so its readings wait and raise no alert.",
+    "A restore may have lost a later assignment of this device, so its readings wait outside the chart.",
     "Repeat the assignments and releases since the backup, and then run `consilium devices confirm`.",
 )
 BAD_TABLE: Final = Refusal(

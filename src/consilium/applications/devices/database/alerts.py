@@ -36,6 +36,8 @@ if TYPE_CHECKING:
     from consilium.database import DatabaseTransaction, PatientRef
 
 BY_HAND: Final = "somebody asked for it"
+UNCONFIRMED_PREFIX: Final = "Unconfirmed device "
+"""The beginning of the text of an alert about a waiting reading. It may be another patient's, so no chart gets it."""
 FIRST_NUMBER: Final = 2**32
 """The first alert number. Numbers come from a counter, so none is reused after an erasure.
 
@@ -93,6 +95,11 @@ class StoredAlert(NamedTuple):
     answered_ms: int | None
     closed_ms: int | None
     note: str
+
+    @property
+    def is_for_chart(self) -> bool:
+        """Whether the alert is certainly about its patient, and so belongs in her daily record."""
+        return not self.rule.startswith(UNCONFIRMED_PREFIX)
 
 
 class _AlertDetails(NamedTuple):
@@ -262,6 +269,27 @@ def check_threshold(
             max(crossing_times_ms),
             position.sensitivity,
         )
+
+
+def report_waiting_reading(
+    transaction: DatabaseTransaction,
+    patient_ref: PatientRef,
+    plan_name: str,
+    rule: ThresholdRule,
+    serial: str,
+    position: ReadingPosition,
+) -> None:
+    """Create an alert because a reading that waits after a restore crosses a threshold of the device's last patient.
+
+    One reading is enough, even if the rule asks for several in a row.
+    """
+    text = (
+        f"{UNCONFIRMED_PREFIX}{serial}: {rule.text}. A restore may have lost its assignment. "
+        "Find out who has it, and ask your operator to run `consilium devices confirm`."
+    )
+    after_ms, moment_ms = _alerted_until(transaction, patient_ref, plan_name, text), position.moment_ms
+    if after_ms is not None and moment_ms > after_ms:
+        _create_alert(transaction, patient_ref, plan_name, text, moment_ms, moment_ms, position.sensitivity)
 
 
 def due_for_silence_check(transaction: DatabaseTransaction, now_ms: int, limit: int) -> list[PatientRef]:
@@ -545,9 +573,10 @@ def mark_closed(transaction: DatabaseTransaction, alert_id: bytes, time_ms: int,
             closed_ms=closed_ms,
             note=note or alert.note,
         )
-        days = Days.of(transaction)
-        day = Day(person_of(transaction, alert.person), days.number(alert.last_ms), sensitivity)
-        mark_for_the_night(transaction, day, time_ms, days)
+        if alert.is_for_chart:
+            days = Days.of(transaction)
+            day = Day(person_of(transaction, alert.person), days.number(alert.last_ms), sensitivity)
+            mark_for_the_night(transaction, day, time_ms, days)
 
 
 def of_patient(transaction: DatabaseTransaction, patient: bytes) -> list[StoredAlert]:

@@ -18,10 +18,20 @@ import msgspec
 
 from consilium.applications.devices.contract import MINUTE_MS
 from consilium.applications.devices.database import list_order
-from consilium.applications.devices.database.alerts import ReadingPosition, check_threshold, rules_by_person
+from consilium.applications.devices.database.alerts import (
+    ReadingPosition,
+    check_threshold,
+    report_waiting_reading,
+    rules_by_person,
+)
 from consilium.applications.devices.database.assignments import ERASED, bindings_by_device, identity_of
 from consilium.applications.devices.database.days import Day, Days, ReadingFlag, mark_days
-from consilium.applications.devices.database.device_names import devices_named, recognise, senders_of
+from consilium.applications.devices.database.device_names import (
+    devices_named,
+    label_of,
+    recognise,
+    senders_of,
+)
 from consilium.applications.devices.database.erased_accounts import erased_among
 from consilium.applications.devices.database.log import Content, LogWriter, content_row
 from consilium.applications.devices.database.reading_rows import (
@@ -246,6 +256,8 @@ class _Batch:
         if _is_erased(device, outcome, arrived_ms):
             return outcome._replace(verdict=Verdict.REFUSED, holder=None, refusal=BOUND_TO_NOBODY)
         device.advance(outcome, run)
+        if outcome.refusal is UNCONFIRMED:
+            self._check_waiting(device, message, outcome.moment_ms)
         if outcome.verdict is Verdict.REFUSED and (
             self._was_rejected(device, message, outcome) or device.rejected >= REFUSED_KEPT_MAX
         ):
@@ -446,6 +458,16 @@ class _Batch:
             if isinstance(rule, ThresholdRule) and rule.is_met(reading):
                 self.flush()
                 check_threshold(self.transaction, patient_ref, plan_name, rule, position)
+
+    def _check_waiting(self, device: _Device, reading: Reading, moment_ms: int) -> None:
+        """Check a reading that waits after a restore against the rules of the patient who had the device before."""
+        binding = next(binding for binding in device.state.bindings if binding.holds(moment_ms))
+        patient_ref = self._patient_refs_by_id[binding.person]
+        for plan_name, rule in self._rules.get(patient_ref, ()):
+            if isinstance(rule, ThresholdRule) and rule.is_met(reading):
+                serial = label_of(self.transaction, device.id)
+                position = ReadingPosition(moment_ms, 0, 0, binding.sensitivity)
+                report_waiting_reading(self.transaction, patient_ref, plan_name, rule, serial, position)
 
 
 def _is_erased(device: _Device, outcome: Outcome, arrived_ms: int) -> bool:

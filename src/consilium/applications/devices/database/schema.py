@@ -262,8 +262,9 @@ def _advise(transaction: DatabaseTransaction, was_replayed: bool) -> list[str]:
         DEVICES.update().where(sa.exists().where(is_open)).values(unconfirmed_ms=open_since_ms)
     )
     return [
-        "Home monitoring is paused, because a device may have gone to another patient: new readings wait, and raise "
-        "no alert. Repeat any device assignments and releases since the backup with their original times, and run "
+        "Home monitoring is paused, because a device may have gone to another patient: new readings wait, and a "
+        "dangerous one raises an alert that names its device. Tell the monitoring staff. Repeat any device assignments "
+        "and releases since the backup with their original times, and any changes of monitoring plans, and run "
         "`consilium devices confirm`. Then let the devices send their later readings again.",
         "If a device gateway has run since the backup, enrol a new one to replace it.",
     ]

@@ -3,12 +3,13 @@
 import pytest
 
 from consilium.applications.devices.database import alerts, assignments
-from consilium.applications.devices.database.days import readings
+from consilium.applications.devices.database.days import Day, Days, readings
 from consilium.applications.devices.database.schema import SCHEMA
 from consilium.applications.devices.model.acceptance import Binding, Verdict
 from consilium.applications.devices.tests.file_import_fixtures import watch
 from consilium.applications.devices.tests.home import MINUTE_MS, home
-from consilium.applications.devices.workflows import assignment
+from consilium.applications.devices.workflows import assignment, recording
+from consilium.contracts.api import GENERAL
 
 NEXT_PATIENT = b"N" * 16
 
@@ -49,10 +50,34 @@ async def test_a_confirmation_files_the_waiting_readings_and_raises_their_alerts
         assert any("consilium devices confirm" in note for note in await restore(ward))
         assert (await ward.measure(1, 40)).refusal.code == "devices.unconfirmed"
         assert await assignment.confirm(ward.book) == (1, 1)
-        assert len(await ward.book.ask(alerts.open_alerts)) == 1
+        assert [alert.is_for_chart for alert in await ward.book.ask(alerts.open_alerts)] == [False, True]
         assert (await ward.measure(2)).verdict is Verdict.KEPT
         assert await numbers_of(ward, ward.care.petra.identity) == [1, 2]
         assert await assignment.confirm(ward.book) == (0, 0)
+
+
+async def test_staff_are_told_of_a_dangerous_reading_that_waits(tmp_path):
+    async with home(tmp_path) as ward:
+        await watch(ward, "blood glucose below 54 mg/dL")
+        await ward.measure(1)
+        await restore(ward)
+        await ward.measure(2)
+        assert await ward.book.ask(alerts.open_alerts) == []
+        for number in (3, 4):
+            await ward.measure(number, 40)
+        (alert,) = await ward.book.ask(alerts.due)
+        assert alert.rule.startswith("Unconfirmed device D1: blood glucose below 54 mg/dL.")
+
+        def charted_alerts(transaction):
+            alerts.mark_closed(transaction, alert.id, ward.now_ms)
+            patient_ref = assignments.person_of(transaction, alert.person)
+            day = Day(patient_ref, Days.of(transaction).number(alert.last_ms), GENERAL)
+            return recording.content_of(transaction, day).alerts
+
+        assert await ward.book.change(charted_alerts) == []
+        await ward.pass_time(MINUTE_MS)
+        await ward.measure(5, 35)
+        assert len(await ward.book.ask(alerts.due)) == 1
 
 
 @pytest.mark.parametrize(("has_journal", "verdict"), [(True, Verdict.KEPT), (False, Verdict.REFUSED)])

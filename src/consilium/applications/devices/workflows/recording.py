@@ -308,7 +308,7 @@ def content_of(transaction: DatabaseTransaction, day: Day) -> daily_record.DayCo
         until_ms,
         day_readings,
         gaps(transaction, day_readings),
-        day_alerts,
+        [alert for alert in day_alerts if alert.is_for_chart],
         names_by_device,
     )
 
