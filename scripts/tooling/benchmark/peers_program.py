@@ -7,7 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import json
+import random
+import string
 import sys
+from datetime import date, timedelta
+from typing import Any
 
 import aiohttp
 
@@ -19,7 +23,17 @@ def _ignore(_text: str) -> None:
     return None
 
 
-class _ClientInTurns(fhir_load.Client):
+class _Client(fhir_load.Client):
+    async def create(self, resource: dict[str, Any]) -> str:
+        """Make the patients unlike each other. The search for duplicates would otherwise disturb a random phase."""
+        if resource["resourceType"] == "Patient":
+            family, given = ("".join(random.choices(string.ascii_lowercase, k=8)) for _ in range(2))
+            born = date(1940, 1, 1) + timedelta(days=random.randrange(20_000))
+            resource = resource | {"name": [{"family": family, "given": [given]}], "birthDate": str(born)}
+        return await super().create(resource)
+
+
+class _ClientInTurns(_Client):
     async def log_in(self) -> None:
         """Let the other version run, because a phase is about to begin (`checkouts.run_in_turns`)."""
         await asyncio.to_thread(input, "\n")
@@ -31,7 +45,7 @@ async def _fhir_costs_ms(scale: float) -> dict[str, float]:
         gateways.running([gateways.SETUPS["audited"]]) as (gateway,),
         aiohttp.ClientSession(timeout=aiohttp.ClientTimeout()) as http,
     ):
-        await fhir_load.run_round(fhir_load.Client(http, gateway.server), fhir_peers.OWN_WARM_UP_SCALE)
+        await fhir_load.run_round(_Client(http, gateway.server), fhir_peers.OWN_WARM_UP_SCALE)
         return fhir_peers.costs(await fhir_load.run_round(_ClientInTurns(http, gateway.server), scale))
 
 
