@@ -113,6 +113,8 @@ class RestrictionCache:
 
     async def current(self, *, refresh: bool = False) -> EnforcedRestrictions:
         """Return the restrictions. Concurrent callers share one lookup."""
+        if not refresh and not self._lock.locked() and monotonic_s() < self._fresh_until_s:
+            return self._last_known
         async with self._lock:
             if refresh or monotonic_s() >= self._fresh_until_s:
                 try:

@@ -23,7 +23,6 @@ NOTICE_AFTER_MS: Final = 1_500
 """A part that the ledger records sooner than this needs no notices of its own."""
 ROUTINE_NOTICE_AFTER_MS: Final = 15_000
 """The same time for routine results and large batches. Their previews would slow down a recorder that is only busy."""
-SMALL_BATCH_RECORDS_MAX: Final = 50
 
 SCHEMA: Final = StoreSchema("queued_patients")
 PATIENTS: Final = SCHEMA.table(
@@ -63,7 +62,7 @@ def note_accepted(
     parts: Iterable[tuple[bytes, int]],
     now_ms: int,
     *,
-    is_large: bool = False,
+    is_unhurried: bool = False,
 ) -> None:
     """Note new parts, each given by its account and its priority. A history gives no notices before it is recorded."""
     parts_by_owner: dict[PatientRef, tuple[bytes, set[int]]] = {}
@@ -80,7 +79,7 @@ def note_accepted(
         row = dict(stored) if stored else _new_row(transaction, owner, account)
         row["priority"] = min(*priorities, row["priority"])
         if priorities != {HISTORY}:
-            may_wait = min(priorities) >= (LIVE if is_large else HISTORY)
+            may_wait = min(priorities) >= (LIVE if is_unhurried else HISTORY)
             due_ms = now_ms + (ROUTINE_NOTICE_AFTER_MS if may_wait else NOTICE_AFTER_MS)
             row["due_ms"] = min(due_ms, row["due_ms"] or due_ms)
         if CRITICAL in priorities:

@@ -59,6 +59,7 @@ _DUE: Final = (
     .limit(ITEMS_PER_QUERY)
 )
 _FIRST_DELAYED: Final = sa.select(ITEMS.c.number).where(_IS_JOB, ~ITEMS.c.is_failed).limit(1)
+_ANY: Final = sa.select(ITEMS.c.number).where(_IS_JOB).limit(1)
 _FIRST_IN_ORDER: Final = (
     ITEMS.select().where(ITEMS.c.order_key == sa.bindparam("of_key")).order_by(ITEMS.c.number).limit(1)
 )
@@ -114,6 +115,11 @@ def due(transaction: DatabaseTransaction, job: str, now_ms: int) -> Sequence[sa.
 def has_delayed(transaction: DatabaseTransaction, job: str) -> bool:
     """Return whether one of a job's items only waits for an error to pass, or for an earlier item."""
     return transaction.execute(_FIRST_DELAYED, {"of_job": job}).first() is not None
+
+
+def has_items(transaction: DatabaseTransaction, job: str) -> bool:
+    """Return whether any of a job's items is stored."""
+    return transaction.execute(_ANY, {"of_job": job}).first() is not None
 
 
 def is_held(transaction: DatabaseTransaction, order_key: bytes | None) -> bool:

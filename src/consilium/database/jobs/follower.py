@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from typing import Final, Generic, TypeVar
 
 import msgspec
@@ -87,6 +87,10 @@ class Follower(Generic[_Findings]):
         self._unsaved_count = 0
         self._outages: tuple[Bookmark | None, int] = (None, 0)
         """The last event that met an outage, and how often it has."""
+        self._may_have_items = True
+        """False if no event was stored when this process last resumed or wrote. It has had no findings since then, so
+        no event that another process has stored in the meantime can change the meaning of the next one.
+        """
 
     async def run(self, progress: JobProgress) -> None:
         """Follow the ledger until cancelled. Raises Refused during an outage, and the next call resumes."""
@@ -111,6 +115,9 @@ class Follower(Generic[_Findings]):
         if self.prepare is not None:
             await self.prepare()
         stored = await self.database.query(self._read, self.load_bookmark)
+        self._may_have_items = await self.database.query(
+            self._read, partial(failed_items.has_items, job=self.name)
+        )
         bookmark = await Bookmark.resume(self.rpc, stored)
         if stored is None and self.starts_now:
             bookmark = bookmark.at((await EventCursor.from_now(self.rpc, self.kinds)).position)
@@ -120,16 +127,16 @@ class Follower(Generic[_Findings]):
 
     async def _handle(self, bookmark: Bookmark, entry: EventAt) -> None:
         self._progress.note_waiting(entry.event.time_ms)
-        item = self._item_for(bookmark, entry.event)
+        item = cache(partial(self._item_for, bookmark, entry.event))  # Most events need none.
 
         async def find_and_apply() -> None:
-            is_held = item.order_key is not None and await self.database.query_grouped(
-                self._read, partial(failed_items.is_held, order_key=item.order_key)
+            is_held = self._may_have_items and await self.database.query_grouped(
+                self._read, partial(failed_items.is_held, order_key=item().order_key)
             )
             findings = None if is_held else await self.find(entry)
             self._unsaved_count += 1
             if is_held or findings or self._unsaved_count >= SAVE_AFTER_EVENTS:
-                await self.database.run(self._advance, bookmark, item, findings, None, is_held=is_held)
+                await self.database.run(self._advance, bookmark, item(), findings, None, is_held=is_held)
                 self._unsaved_count = 0
             if findings:
                 self.on_applied()
@@ -141,7 +148,7 @@ class Follower(Generic[_Findings]):
                 if self._outages[1] < OUTAGES_PER_EVENT_MAX:
                     raise error
             self._progress.note_item_failure(error)
-            await self.database.run(self._advance, bookmark, item, None, error)
+            await self.database.run(self._advance, bookmark, item(), None, error)
         self._progress.note_waiting(None)
         self._progress.note_success()
 
@@ -175,6 +182,9 @@ class Follower(Generic[_Findings]):
         """Store a bookmark with its event's findings or failure, unless another process has passed it."""
         with self.database.write() as transaction:
             stored = self.load_bookmark(transaction)
+            self._may_have_items = (
+                error is not None or is_held or failed_items.has_items(transaction, self.name)
+            )
             if stored is not None and not bookmark.is_after(Bookmark.parse(stored)):
                 return
             self.save_bookmark(transaction, str(bookmark))

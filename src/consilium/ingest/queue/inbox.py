@@ -117,6 +117,7 @@ class Row(NamedTuple):
 
     `has_session` means that this process has the session of the practitioner who signs the records.
     `priorities` has each part's value from `queued_patients`, and `consents` each Consent with its account.
+    `is_unhurried` means that the batch is large or has only plain results, so that its notices may wait for a backlog.
     """
 
     key: bytes
@@ -128,11 +129,7 @@ class Row(NamedTuple):
     retry_seed: RetrySeed | None = None
     priorities: Sequence[tuple[bytes, int]] = ()
     consents: Sequence[tuple[bytes, bytes]] = ()
-
-    @property
-    def is_large(self) -> bool:
-        """Whether even an idle recorder may need more than a moment for the batch."""
-        return len(self.records) > queued_patients.SMALL_BATCH_RECORDS_MAX
+    is_unhurried: bool = False
 
 
 class State(NamedTuple):
@@ -244,9 +241,11 @@ class Inbox:
             self._insert_references(transaction, new_rows)
             for account, consent in (consent for row in new_rows for consent in row.consents):
                 pending_restrictions.note_queued(transaction, account, [consent])
-            for is_large in {row.is_large for row in new_rows}:
-                parts = (part for row in new_rows if row.is_large == is_large for part in row.priorities)
-                queued_patients.note_accepted(transaction, parts, now_ms, is_large=is_large)
+            for is_unhurried in {row.is_unhurried for row in new_rows}:
+                parts = (
+                    part for row in new_rows if row.is_unhurried == is_unhurried for part in row.priorities
+                )
+                queued_patients.note_accepted(transaction, parts, now_ms, is_unhurried=is_unhurried)
         return [states.get(row.key) for row in rows]
 
     def _insert_parts(self, transaction: DatabaseTransaction, rows: Sequence[Row]) -> None:

@@ -34,6 +34,8 @@ from consilium.ingest.validation.source_versions import BEFORE_ANY_ADT_MS, Sourc
 from consilium.ledger.errors import Refused
 
 LOCAL_SPLIT_CHANGES_MAX: Final = 100
+SMALL_BATCH_RECORDS_MAX: Final = 50
+"""Even an idle recorder may need more than a moment for a larger batch."""
 LIVE_CHANGES_MAX: Final = 200
 """A larger part is a patient's history, and not today's news."""
 ROUTINE_TYPES: Final = frozenset({"Observation", "DiagnosticReport", "Specimen", "DocumentReference"})
@@ -419,6 +421,8 @@ class BatchSplitter:
                 for _, item in items
                 if item.kind == "Consent" and item.raw
             ],
+            is_unhurried=len(parts.records) > SMALL_BATCH_RECORDS_MAX
+            or _are_plain_results(item for items in parts.items.values() for _, item in items),
         )
 
 
@@ -430,10 +434,13 @@ def _priority(items: Sequence[Item], rules: ResultRules, *, is_routine: bool) ->
         return queued_patients.RESTRICTION
     if len(items) > LIVE_CHANGES_MAX:
         return queued_patients.HISTORY
-    is_plain_result = all(
+    return queued_patients.ROUTINE if is_routine and _are_plain_results(items) else queued_patients.LIVE
+
+
+def _are_plain_results(items: Iterable[Item]) -> bool:
+    return all(
         item.raw and item.kind in ROUTINE_TYPES and not _CHANGED_STATUS.search(item.raw) for item in items
     )
-    return queued_patients.ROUTINE if is_routine and is_plain_result else queued_patients.LIVE
 
 
 class _BatchAssembly:

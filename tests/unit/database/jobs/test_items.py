@@ -200,6 +200,20 @@ async def test_a_failed_event_holds_only_the_later_events_with_its_key(work):
     assert (work.finished, work.failures()) == ([2, 1, 3], [])
 
 
+async def test_an_event_that_failed_at_another_gateway_holds_a_later_one_without_findings(work):
+    async def find(entry):
+        if entry.event.operation == 1:
+            work.errors[1] = KeyError("bug")
+            await failing_follower._handle(bookmark.at(entry.cursor), entry)
+            return 1
+        return None
+
+    failing_follower, follower = (work.follower(order_by=lambda event: event.subjects[0]) for _ in range(2))
+    (bookmark, _), follower.find = await failing_follower._resume(), find
+    await follower.run_once()
+    assert (work.finished, work.failures()) == ([], [("KeyError", True), ("", False)])
+
+
 async def test_an_outage_pauses_a_follower_until_one_event_proves_to_be_its_cause(work):
     follower, work.errors[2] = work.follower(), Refused("rpc.unreachable")
     for _ in range(OUTAGES_PER_EVENT_MAX - 1):

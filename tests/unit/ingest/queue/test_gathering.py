@@ -132,7 +132,7 @@ async def test_routine_results_wait_only_for_a_while(opened, monkeypatch, reason
 async def test_a_large_batch_gives_early_notices_only_if_it_is_urgent(opened, priority, due_ms):
     async with opened(records=False) as hospital:
         with hospital.database.write() as transaction:
-            queued_patients.note_accepted(transaction, [(bytes(16), priority)], 0, is_large=True)
+            queued_patients.note_accepted(transaction, [(bytes(16), priority)], 0, is_unhurried=True)
             assert transaction.execute(queued_patients.PATIENTS.select()).one().due_ms == due_ms
 
 

@@ -40,6 +40,7 @@ from consilium.gateway.shared.gate.gate import Gate
 from consilium.gateway.shared.gate.token_limits import covered_patients, covers_patient, require_patient
 from consilium.gateway.shared.queued.access import QueuedAccess, hidden_among
 from consilium.gateway.shared.queued.previews import NOTHING_QUEUED, Queued, QueuedRecord
+from consilium.ingest.queue import pending_parts
 from consilium.ingest.queue.api import AcceptedBatch, IngestionQueue, QueuedBatchStatus
 from consilium.ledger.errors import Refused
 from consilium.runtime.batching import Batcher
@@ -343,15 +344,17 @@ class PendingWrites:
         self, requester: FhirRequester, resource_type: str, resource_id: str
     ) -> Entry | None:
         """Return a resource's newest version if an open chart has it, and has every accepted version. Otherwise return
-        None. This needs two lookups, however many writes the chart has had.
+        None. This needs one lookup, however many writes the chart has had.
         """
         chart = chart_holding(self.charts, requester, resource_type, resource_id)
         if chart is None or not chart.versions(resource_type, resource_id):
             return None
-        versions = await self._database.query_grouped(self.store.versions_of, resource_type, resource_id)
+        versions, has_queue = await self._database.query_grouped(
+            self._versions_and_queue, chart.patient, resource_type, resource_id
+        )
         if not all(self._is_recorded(chart, version) for version in versions):
             return None
-        queued, _ = await self._queued_for(requester, chart)
+        queued = (await self._queued_for(requester, chart))[0] if has_queue else NOTHING_QUEUED
         if any(record.entry.id == resource_id for record in queued.records):
             return None
         if resource_type in chart.only_types:
@@ -364,6 +367,15 @@ class PendingWrites:
                 raise
             return None  # The writer can still read the accepted version.
         return next(iter(chart.versions(resource_type, resource_id)), None)
+
+    def _versions_and_queue(
+        self, patient: bytes, resource_type: str, resource_id: str
+    ) -> tuple[list[AcceptedVersion], bool]:
+        """Return a resource's accepted versions, and whether any of the patient's records are queued."""
+        has_queue = (
+            self.queued is not None and pending_parts.number_range(self._database, patient) is not None
+        )
+        return self.store.versions_of(resource_type, resource_id), has_queue
 
     async def own_newest(
         self, requester: FhirRequester, resource_type: str, resource_id: str

@@ -86,6 +86,7 @@ class Limit(NamedTuple):
 
 
 NO_LIMIT: Final = Limit()
+_NO_RESTRICTIONS: Final = EnforcedRestrictions()
 
 
 class LedgerLimits:
@@ -163,8 +164,9 @@ class LedgerLimits:
 
     async def pending_blocks(self, requester: FhirRequester, patients: Collection[bytes]) -> list[bytes]:
         """Return the patients who have blocked the requester here, although the ledger does not show it yet."""
+        if (restrictions := await self._pending.current()) == _NO_RESTRICTIONS:
+            return []
         reader, purpose, time_ms = requester.session.identity, requester.purpose, self._institution.clock_ms
-        restrictions = await self._pending.current()
         named_patients = [
             patient for patient in patients if restrictions.is_blocked(reader, patient, purpose, time_ms)
         ]

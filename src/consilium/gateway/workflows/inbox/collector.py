@@ -86,7 +86,7 @@ class Collector:
                     is_own and event.time_ms <= inbox.restored_ms(transaction)
                 )
 
-        if not await self._database.query(is_relevant):
+        if not await self._database.query_grouped(is_relevant):
             return None
         name = f"{entry.cursor} {event.transaction.hex()}"
         height = entry.cursor.height if bundle_id or event.kind == corrections.CORRECTED.name else 0

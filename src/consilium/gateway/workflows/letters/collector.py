@@ -97,7 +97,7 @@ class Collector:
             event.subjects[0],
             codec.decode(event.data, records.Completed, EVENT_BYTES_MAX).bundle,
         )
-        if fingerprints := await self._database.query(self._journal.recorded_in, patient, bundle):
+        if fingerprints := await self._database.read_grouped(self._journal.recorded_in, patient, bundle):
             return {
                 fingerprint.record: fingerprint.earlier
                 for fingerprint in fingerprints

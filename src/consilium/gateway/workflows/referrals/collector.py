@@ -197,7 +197,7 @@ class Collector:
         patient = event.subjects[0]
         # An answer or a lifted block in a merged or linked account also concerns this one.
         accounts = {patient, *await self._gate.linked_accounts(patient)}
-        known = await self._database.query(self._known, sorted(accounts))
+        known = await self._database.read_grouped(self._known, sorted(accounts))
         if event.kind == corrections.CORRECTED.name:
             outdated_id = codec.decode(event.data, corrections.Corrected, EVENT_BYTES_MAX).outdated
             return [(referral, ()) for referral in known if outdated_id in referral.records], []
@@ -237,7 +237,9 @@ class Collector:
 
         The caller extends `known` in between, and the journal's resource types spare all other records the decryption.
         """
-        fingerprints = await self._database.query(self._journal.recorded_in, patient, completion.bundle)
+        fingerprints = await self._database.read_grouped(
+            self._journal.recorded_in, patient, completion.bundle
+        )
         for fingerprint in sorted(fingerprints, key=lambda fingerprint: fingerprint.kind != "ServiceRequest"):
             is_wanted = fingerprint.record and fingerprint.kind in _awaited_types(known, time_ms)
             if is_wanted and (known or not _is_history(fingerprint.period, time_ms)):

@@ -5,13 +5,15 @@ from unittest import mock
 
 import pytest
 
-from consilium.database.queued_patients import SMALL_BATCH_RECORDS_MAX
+from consilium.database import queued_patients
 from consilium.gateway.protocols.writes.pending_writes import PendingWrites
 from consilium.gateway.shared.queued.access import QueuedAccess
 from consilium.gateway.shared.queued.notices import QueuedNotices, _Waiting
 from consilium.gateway.shared.queued.previews import Previews
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.preview import ChartPreview
+from consilium.ingest.queue.splitter import SMALL_BATCH_RECORDS_MAX
+from consilium.runtime.clock import wall_ms
 from tests.unit.gateway.protocols.writes.desk import entry, open_desk, person, pulse
 
 pytestmark = pytest.mark.integration
@@ -93,6 +95,19 @@ async def test_the_inbox_previews_ordinary_records_only_once_they_are_late(desk)
     assert await previewed_for_notices(desk) == 2
     await queue_pulses(desk, [62])  # It may correct a record that an item already has.
     assert await previewed_for_notices(desk) == 3
+
+
+async def test_only_plain_results_give_late_notices(desk):
+    def due_in_ms():
+        with desk.writes.store.database.read() as transaction:
+            return transaction.execute(queued_patients.PATIENTS.select()).one().due_ms - wall_ms()
+
+    await queue_pulses(desk, [60])
+    assert due_in_ms() > queued_patients.NOTICE_AFTER_MS
+    await desk.bundle(
+        "transaction", entry("POST", "Observation", pulse("Patient/nora", 61) | {"status": "corrected"})
+    )
+    assert due_in_ms() <= queued_patients.NOTICE_AFTER_MS
 
 
 async def test_the_inbox_previews_a_critical_result_in_a_large_batch_at_once(desk):
