@@ -118,8 +118,11 @@ def _require_one(records: Sequence[bytes] | None, stay: bytes | None) -> None:
 async def _other_sessions(session: Session, wallets: Sequence[Wallet], report: Report) -> list[Session]:
     """Return the sessions of these wallets, and name the patient's accounts that they leave out."""
     merges_by_member = (await patient_data.merged_accounts_of(session)).items
+    person = await charts.person_of(session, *wallets)
+    if session.identity in person.unreached:
+        report.note("her linked accounts could not all be looked up: repeat this for any other that she has")
     accounts = {
-        *(await charts.person_of(session, *wallets)).accounts,
+        *person.accounts,
         *(bytes.fromhex(merge.account) for merges in merges_by_member.values() for merge in merges),
     }
     for account in sorted(accounts - {session.identity, *(wallet.identity for wallet in wallets)}):

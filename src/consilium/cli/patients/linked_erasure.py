@@ -24,7 +24,7 @@ async def linked_accounts(session: Session, other_wallet: Wallet | None, report:
     person = await charts.person_of(session, *other_wallets)
     for wallet in (session.wallet, *other_wallets):
         if wallet.identity in person.unreached:
-            report.note(f"the linked accounts of {wallet.identity.hex()} could not be looked up")
+            report.note(f"the linked accounts of {wallet.identity.hex()} could not all be looked up")
     merges = await patient_data.merged_accounts_of(session)
     for institution in merges.errors:
         report.note(

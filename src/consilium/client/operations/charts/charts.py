@@ -51,6 +51,8 @@ SLICE_RECORDS: Final = access.RECORDS_PER_REQUEST_MAX
 WHOLE_BYTES_MAX: Final = listings.WHOLE_BYTES_MAX
 """The largest envelope that is decrypted in memory if the caller can stream larger ones to files."""
 NAMED_OWN_RECORDS_MAX: Final = 16
+PROVIDER_LINKS_TIMEOUT_S: Final = 30.0
+"""How long `person_of` searches one chart, so that a slow custodian does not hold up an erasure."""
 WITHHELD_SLICES_MAX: Final = 4
 """Reading stops after this many consecutive slices in which every allowed record was withheld, because the custodian
 is then at fault.
@@ -493,38 +495,40 @@ async def person_of(session: Session, *other_wallets: Wallet) -> linking.Person:
         other_wallets: The wallets of linked accounts, whose own links are then followed too.
 
     Returns:
-        The accounts. `unreached` has those without a wallet here, and those whose links could not be read.
+        The accounts. `unreached` has those without a wallet here, and those whose links could not all be read.
     """
     wallets = {wallet.identity: wallet for wallet in (session.wallet, *other_wallets)}
+    partly_read_accounts: list[bytes] = []
 
     async def linked_accounts(account: bytes) -> list[bytes] | None:
         if account not in wallets:
             return None
         try:
-            links = await links_in(session, wallets[account], [session.rpc])
-            return [*(link.account for link in links), *await _provider_links(session, wallets[account])]
+            accounts = [link.account for link in await links_in(session, wallets[account], [session.rpc])]
         except Refused:
             return None
+        try:
+            async with asyncio.timeout(PROVIDER_LINKS_TIMEOUT_S):
+                async for other_account in _provider_links(session, wallets[account]):
+                    accounts.append(other_account)
+        except (Refused, TimeoutError):  # One unreadable record must not hide the links that were found.
+            partly_read_accounts.append(account)
+        return accounts
 
-    return await linking.accounts_of(session.identity, linked_accounts)
+    person = await linking.accounts_of(session.identity, linked_accounts)
+    return replace(person, unreached=(*partly_read_accounts, *person.unreached))
 
 
-async def _provider_links(session: Session, wallet: Wallet) -> list[bytes]:
-    """Return the accounts that providers have linked to a wallet's account. Such a link can be a sensitive record."""
+async def _provider_links(session: Session, wallet: Wallet) -> AsyncIterator[bytes]:
+    """Yield the accounts that providers have linked to a wallet's account. Such a link can be a sensitive record."""
     if await session.state(choices.RULE) is None:
-        return []
+        return
     lines = await records_of(session.rpc, wallet.identity)
-    single_record_ids = [line.record for line in lines if line.visible and line.count == 1]
-    if not single_record_ids:
-        return []
-    return [
-        link.other
-        async for slice_ in read_records(
-            linking.as_patient(session, wallet), [session.rpc], "PATRQT", single_record_ids, BY_HAND
-        )
-        for link in await linking.found(session, slice_.opened)
-        if link.stands and link.link.is_by_providers
-    ]
+    single_lines = [line for line in lines if line.visible and line.count == 1 and not line.has_listing]
+    async for slice_ in read_own_records(linking.as_patient(session, wallet), single_lines):
+        for link in await linking.found(session, slice_.opened):
+            if link.stands and link.link.is_by_providers:
+                yield link.other
 
 
 async def links_in(

@@ -66,7 +66,9 @@ class ErasureResult(tuple[erasure_types.ErasureVerdict, Committed]):
 
     Attributes:
         linked_accounts: The patient's other accounts, which keep their records. Only the patient's own erasure of
-            everything or of a compartment looks them up. It is None otherwise, and if the lookup failed.
+            everything or of a compartment looks them up. It is None otherwise, and if the lookup failed before
+            it found any.
+        has_unread_links: Whether the lookup failed, so that she may have further linked accounts.
         merged_accounts: The accounts that an institution's staff have merged with this one, which keep their
             records too. It is None in the same cases.
         unreached_institutions: The institutions that did not say whether they have merged this account.
@@ -79,6 +81,7 @@ class ErasureResult(tuple[erasure_types.ErasureVerdict, Committed]):
     """
 
     linked_accounts: tuple[bytes, ...] | None = None
+    has_unread_links: bool = False
     merged_accounts: tuple[bytes, ...] | None = None
     unreached_institutions: tuple[bytes, ...] = ()
     erased_parts: tuple[bytes, ...] = ()
@@ -176,8 +179,9 @@ async def request(
     elif compartment is not None:
         with suppress(Refused):  # The erasure is committed.
             result.summary_holders = tuple(await summary_holders(session, body.patient))
-    if person is not None and session.identity not in person.unreached:
-        result.linked_accounts = tuple(person.accounts[1:])
+    if person is not None:
+        result.has_unread_links = session.identity in person.unreached
+        result.linked_accounts = person.accounts[1:] or (None if result.has_unread_links else ())
     if merges is not None:
         accounts = {bytes.fromhex(merged.account) for items in merges.items.values() for merged in items}
         result.merged_accounts, result.unreached_institutions = tuple(sorted(accounts)), tuple(merges.errors)

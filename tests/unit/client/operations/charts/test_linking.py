@@ -9,6 +9,8 @@ from dataclasses import dataclass
 import msgspec
 import pytest
 
+from consilium.appkit.cli.output import Report
+from consilium.cli.patients import linked_erasure
 from consilium.client.linking import document
 from consilium.client.linking.document import Link
 from consilium.client.operations.charts import (
@@ -33,6 +35,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.managed import ManagedWallet
 from consilium.contracts.kernel.classes import GENERAL, HIV, PSYCHIATRY
+from consilium.contracts.people import choices
 from consilium.contracts.records import records as entries
 from consilium.ledger.errors import Refused
 from consilium.node.membership.keys.renewal_store import NewKeys
@@ -565,6 +568,26 @@ async def test_an_erasure_names_the_linked_account_that_keeps_its_records(two):
     result = await erasure.request(two.of(two.ada), "consent-withdrawn")
     verdict, _ = result
     assert (verdict.outcome, result.linked_accounts) == ("carried-out", (two.eve.identity,))
+
+
+@pytest.mark.parametrize("delay_s", [0, 3_600])
+async def test_an_erasure_finds_her_own_link_although_the_chart_does_not_open(two, monkeypatch, delay_s):
+    async def state(session, slot, *key, **options):
+        return "opt-in" if slot is choices.RULE else await read_state(session, slot, *key, **options)
+
+    async def fetch_slice(*_, **__):
+        await asyncio.sleep(delay_s)
+        raise Refused("vault.unknown")
+
+    await two.link()
+    read_state, ada = Session.state, two.of(two.ada)
+    monkeypatch.setattr(Session, "state", state)
+    monkeypatch.setattr(charts, "_fetch_slice", fetch_slice)
+    monkeypatch.setattr(charts, "PROVIDER_LINKS_TIMEOUT_S", 0.1)
+    assert await linked_erasure.linked_accounts(ada, two.eve, Report(as_json=True)) == [two.eve.identity]
+    result = await erasure.request(ada, "consent-withdrawn")
+    assert result[0].outcome == "carried-out"
+    assert (result.linked_accounts, result.has_unread_links) == ((two.eve.identity,), True)
 
 
 @pytest.mark.parametrize("delay_s", [0, 3_600])
