@@ -540,8 +540,11 @@ async def test_one_of_several_linked_accounts_never_says_that_no_allergy_is_reco
     await expect(page).to_contain_text("These are the records of one account.")
     await expect(page).to_contain_text("An account at another provider may have some.")
     await expect(page).not_to_contain_text("None recorded")
+    await chart.page.evaluate("change({scope: {general: 'all', sensitive: 'none'}})")
+    await expect(page).to_contain_text("No entries are shown for this account.")
     await chart.show_saved_page()
     await expect(page).not_to_contain_text("None recorded")
+    await expect(page).to_contain_text("may have some. Any restricted or sensitive entries are withheld.")
 
 
 async def test_the_warning_about_a_possible_match_stays_until_the_linked_records_have_loaded(chart):

@@ -21,6 +21,7 @@ export function availabilityText(source: ChartSource, kind: Category, isEmpty: b
   const emptyText = isEmpty ? t(notice || isCutOff() ? "availability.noneShown" : "availability.none") : "";
   const sentences = state === "complete" ? [emptyText]
     : state === "partial" && (notice || isCutOff()) ? [emptyText, t("availability.partial.some")] : [t(`availability.${state}.${isEmpty ? "empty" : "some"}`)];
+  if (state === "linked" && source.scope?.sensitive !== "all") sentences.push(t("availability.partial.some"));
   return [...sentences, notice].filter(Boolean).join(" ");
 }
 

@@ -7,7 +7,7 @@ export default {
   "availability.loading": "Wird geladen …",
   "availability.partial.empty": "In den allgemeinen Unterlagen ist nichts eingetragen. Etwaige geschützte oder sensible Einträge werden zurückgehalten.",
   "availability.partial.some": "Etwaige geschützte oder sensible Einträge werden zurückgehalten.",
-  "availability.linked.empty": "Keine in diesem Konto. Ein Konto bei einer anderen Einrichtung kann welche enthalten.",
+  "availability.linked.empty": "Für dieses Konto werden keine Einträge angezeigt. Ein Konto bei einer anderen Einrichtung kann welche enthalten.",
   "availability.linked.some": "Ein Konto bei einer anderen Einrichtung kann weitere Einträge enthalten.",
   "availability.withheld.empty": "Zurückgehalten: Die Einwilligung umfasst diese Unterlagen nicht. Es kann Einträge geben.",
   "availability.withheld.some": "Etwaige weitere Einträge werden zurückgehalten, weil die Einwilligung sie nicht umfasst.",

@@ -7,7 +7,7 @@ export default {
   "availability.loading": "Loading …",
   "availability.partial.empty": "None recorded in the general records. Any restricted or sensitive entries are withheld.",
   "availability.partial.some": "Any restricted or sensitive entries are withheld.",
-  "availability.linked.empty": "None in this account. An account at another provider may have some.",
+  "availability.linked.empty": "No entries are shown for this account. An account at another provider may have some.",
   "availability.linked.some": "An account at another provider may have further entries.",
   "availability.withheld.empty": "Withheld: the consent does not cover these records. There may be entries.",
   "availability.withheld.some": "Any other entries are withheld, because the consent does not cover them.",
