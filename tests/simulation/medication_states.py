@@ -280,7 +280,13 @@ async def a_doctor_from_the_staff_file_gets_a_wallet_and_prescribes(world):
         await world.settle()
         medicine = ("--medicine", "Amoxicillin 500 mg", "--amount", "20 capsules", "--for", "Ada Example")
         output = await north.command("prescription", "issue", "--doctor", str(path), *medicine)
-    assert output["slips"][0]["doctor"] == first_wallet.identity.hex()
+        assert output["slips"][0]["doctor"] == first_wallet.identity.hex()
+        await north.command("staff", "suspend", wallet.identity.hex())
+        await world.settle()
+        with pytest.raises(Refused, match=r"prescription\.not_accredited"):
+            await north.command("prescription", "issue", "--doctor", str(path), *medicine[:-1], "Bea Example")
+        with pytest.raises(Refused, match=r"identity\.suspended"):
+            await north.command("gateway", "staff", "wallet", "moss", "--out", f"{path}.second")
 
 
 async def ending_an_order_ends_its_prescription(world):

@@ -312,4 +312,8 @@ def remove(subject: SubjectArgument, node: options.NodeFolder) -> Answer:
             _roles(store).assign(person.practitioner, ())
             _roles(store).assign_from_directory(person.practitioner, set())
         require_in_backup(database)
-    return Answer({"subject": subject}, f"{subject} can no longer log in")
+    return Answer(
+        {"subject": subject},
+        f"{subject} can no longer log in. If they have a personal wallet, it still works until you run "
+        f"`consilium staff suspend {person.practitioner.hex()}`.",
+    )

@@ -239,6 +239,17 @@ def test_a_removed_login_is_not_added_again(file):
     assert "known as omar" in error_of("apply", file)
 
 
+def test_removing_a_login_says_how_to_stop_a_personal_wallet(file):
+    settle(file)
+    folder = str(file.with_name("node"))
+    ids = {
+        person["subject"]: person["practitioner"]
+        for person in run("gateway", "staff", "list", "--node", folder)
+    }
+    output = CliRunner().invoke(app, ["gateway", "staff", "remove", "omar", "--node", folder]).output
+    assert f"consilium staff suspend {ids['omar']}" in " ".join(output.split())
+
+
 def test_a_run_without_the_ledger_names_those_whom_it_cannot_suspend(file):
     settle(file)
     (file.parent / "staff.csv").write_text("login,roles,active\ngrace,clinician,no\n")

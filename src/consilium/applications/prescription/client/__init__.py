@@ -180,6 +180,7 @@ async def issue_signed(
     ledger_state = ledger(session, {contract.SLIPS.key(slip.place(0)): None})
     check_text = partial(checks.require_text, text=text, key=slip.signing.public, clinic=session.identity)
     await ledger_state.judge(partial(check_text, chain_id=session.chain_id))
+    await ledger_state.judge(partial(checks.require_active_doctor, text=text))
     encrypted_text = document.seal_text(slip.document_key, text)
     issue_body = ledger_limits.issue(slip, text.limits, letter_digest(encrypted_text), time_ms)
     operations = [operation("prescription.issue", issue_body)]

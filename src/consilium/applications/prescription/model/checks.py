@@ -76,6 +76,13 @@ def require_text(state: StateReader, *, text: Text, key: bytes, clinic: bytes, c
     require_sound(text.limits)
 
 
+def require_active_doctor(state: StateReader, *, text: Text) -> None:
+    """Check that a new prescription's doctor is not suspended. Their wallet can still sign, but must not prescribe."""
+    doctor = identity.IDENTITIES.get(state, text.doctor)
+    if doctor is not None and doctor.status != "active":
+        raise contract.NOT_ACCREDITED(f"the doctor {text.doctor.hex()} is suspended")
+
+
 def verified_entries(state: StateReader, *, note: Note, key: bytes, chain_id: bytes) -> Note:
     """Return the dispensing record with only the entries that their pharmacies validly signed for this slip.
 

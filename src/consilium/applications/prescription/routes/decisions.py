@@ -229,7 +229,7 @@ async def _outcome(
 
 
 def _restrictions_for_own_pharmacy(notice: members.Notice) -> Iterator[Restriction]:
-    """Yield the other issuer's prescriptions that have ended for good. `prescription fill` has no chart to ask."""
+    """Yield the other issuer's prescriptions that have ended for good. The own pharmacy then needs no chart."""
     if notice.kind in ("prescription.stop", "prescription.change"):
         for order_id in notice.records:
             order = f"{chart_entries.ID_PREFIX}{order_id.hex()}"
