@@ -95,7 +95,7 @@ def may_read_state(credentials: Credentials, key: bytes, state: StateReader) -> 
         decision = access.DECISIONS.decode(state.get(key) or b"")
         return caller is not None and caller in (decision.reader, decision.institution)
     # A permit for a partner's hospital outlasts the block of one of its clinicians. An entry can also concern a
-    # second patient, such as the caller herself, and somebody else's block must not hide it.
+    # second patient, such as the caller herself, and another patient's block must not hide it.
     open_patients = [patient for patient in patients if not _has_shut_out(credentials, patient, state)]
     if patients and not open_patients:
         return False

@@ -183,7 +183,7 @@ class ImportRun:
             await self._require_employer(session)
             planned_files = await self._plan(connection.intake(False))
             if self._imported_before is not None:
-                raise (await protect_dependents(self._importer, self._patients) or self._imported_before)
+                raise await protect_dependents(self._importer, self._patients) or self._imported_before
             patients = bulk.by_patient(planned_files)
             await self._require_quota(session, patients)
             if self._review is not None:

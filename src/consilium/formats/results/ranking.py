@@ -31,7 +31,7 @@ IN_COMMENT: Final = "see comment"
 _COMMENT_WORD: Final = re.compile(rf"(?i)\b(?:hoch|n)?(?:{comments.CRITICAL_WORDS})".encode())
 """In JSON, the letter n of an escaped line break can precede a word."""
 _COMMENT_STEMS: Final = [re.split(r"\W", word)[0].encode() for word in comments.CRITICAL_WORDS.split("|")]
-"""The first letters of those words, which a search finds many times faster than the pattern."""
+"""The beginnings of those words, which a search finds many times faster than the pattern."""
 _FLAG_ELEMENT: Final = re.compile(rb'"(?:interpretation|conclusionCode)"')
 _CACHED_FLAGS_MAX: Final = 1_024
 _CACHED_FLAG_BYTES_MAX: Final = 512

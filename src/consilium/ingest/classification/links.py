@@ -37,7 +37,7 @@ _UNPLACED_PARENT: Final = f"{PARENT_NUMBER}-without-placer"
 filler's only with this prefix, because the placer's tells the tests of one sample apart.
 """
 SHARED_NAMES: Final = (ORDER_NUMBER, PARENT_NUMBER)
-"""The prefixes of the names that several records of a chart can have at once."""
+"""The prefixes of the names that several records of a chart can share."""
 LISTED_RESULT: Final = "listed-result"
 """The prefix of the name under which the categories of a report's orders wait for a result that has not arrived."""
 _ORDER_NUMBER_TYPES: Final = frozenset({"PLAC", "FILL", "ACSN"})
@@ -232,7 +232,7 @@ def own_orders_of(resource: Mapping[str, Any]) -> list[str]:
 
 
 def orders_for_result(report_orders: Sequence[str], *, has_own_order: bool) -> Sequence[str]:
-    """Return those of a report's orders that a listed result shares. A report can answer several orders at once."""
+    """Return those of a report's orders that a listed result shares. A report can answer several orders."""
     numbers = [name for name in report_orders if name.startswith(SHARED_NAMES)]
     return numbers if has_own_order else report_orders
 

@@ -34,7 +34,7 @@ _NAME_USES: Final = {
     "A": "anonymous",
 }
 _EQUIPMENT: Final = {"FX": "fax", "BP": "pager"}
-"""The devices of table 0202 at which nobody answers a call."""
+"""The devices of table 0202 that take no voice calls."""
 _CDC_CODE: Final = re.compile(r"[12][0-9]{3}-[0-9]")
 _CDC_SYSTEMS: Final = ("CDCREC", "HL70005", "HL70189")
 _ETHNIC_GROUPS: Final = {"H": ("2135-2", "Hispanic or Latino"), "N": ("2186-5", "Not Hispanic or Latino")}
