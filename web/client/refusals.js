@@ -815,6 +815,8 @@ export default {
   "prescription.paid_for": ["This dispensing cannot be reversed because it has already been used as evidence for a payment.", "Settle it with the payer. The prescriber can issue a new prescription for what the patient still needs."],
   "prescription.past_its_end": ["The prescription has expired.", "Ask the prescriber for a new prescription."],
   "prescription.place_taken": ["A prescription is already stored under this key.", "Generate a new slip and try again."],
+  "prescription.prescriber_suspended": ["The prescription was issued after its prescriber had been suspended or had left the institution.", "Do not dispense it. Tell the issuing institution, and ask it for a new prescription if the patient needs one."],
+  "prescription.prescriber_unconfirmed": ["The prescriber has been suspended or has left, and the ledger does not show whether the prescription is older.", "Ask the issuing institution. If it confirms the prescription, dispense again with `--issuer-confirmed`, or with the parameter `issuer-confirmed` over HTTP."],
   "prescription.replaced": ["The prescriber has replaced this prescription with another.", "Ask the patient for the newer slip."],
   "prescription.rest_too_late": ["The prescription was partly dispensed, and the deadline for dispensing the rest has passed.", "Ask the prescriber for a new prescription."],
   "prescription.restricted": ["The patient has restricted your access to this prescription.", "Ask a colleague to handle it."],

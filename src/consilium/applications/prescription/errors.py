@@ -169,6 +169,17 @@ BAD_DECISION: Final = Refusal(
     "The decision does not fit the medicine's present state, its dosage is invalid, or it would be unconfirmed.",
     "Reload the medication list, and correct what the message names.",
 )
+PRESCRIBER_SUSPENDED: Final = Refusal(
+    "prescription.prescriber_suspended",
+    "The prescription was issued after its prescriber had been suspended or had left the institution.",
+    "Do not dispense it. Tell the issuing institution, and ask it for a new prescription if the patient needs one.",
+)
+PRESCRIBER_UNCONFIRMED: Final = Refusal(
+    "prescription.prescriber_unconfirmed",
+    "The prescriber has been suspended or has left, and the ledger does not show whether the prescription is older.",
+    "Ask the issuing institution. If it confirms the prescription, dispense again with `--issuer-confirmed`, or with "
+    "the parameter `issuer-confirmed` over HTTP.",
+)
 STOPPED: Final = Refusal(
     "prescription.stopped",
     "A prescriber has stopped, paused or changed this medicine, but its issuer has not blocked the prescription yet.",
@@ -203,6 +214,8 @@ REFUSALS: Final = declared(
     OTHER_ORDER,
     OTHER_PATIENT,
     OTHER_UNIT,
+    PRESCRIBER_SUSPENDED,
+    PRESCRIBER_UNCONFIRMED,
     REST_TOO_LATE,
     RESTRICTED,
     STOPPED,

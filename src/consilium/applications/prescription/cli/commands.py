@@ -420,6 +420,13 @@ async def fill(
         ),
     ] = None,
     *,
+    issuer_confirmed: Annotated[
+        bool,
+        option(
+            "--issuer-confirmed",
+            "The issuer has confirmed to you that the prescription is older than its prescriber's suspension.",
+        ),
+    ] = False,
     slips: Slips = None,
     file_in_chart: options.FileInChart = False,
 ) -> Answer:
@@ -430,7 +437,7 @@ async def fill(
     """
     dispensing_point, given = (
         dispensing_point_for(session, chosen, report, slips, files_in_chart=file_in_chart),
-        given._replace(tables=await terminology_of(chosen, session)),
+        given._replace(tables=await terminology_of(chosen, session), issuer_confirmed=issuer_confirmed),
     )
 
     async def dispense(status: client.SlipStatus, keep: Keep) -> client.SlipStatus:

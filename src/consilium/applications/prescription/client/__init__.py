@@ -26,7 +26,7 @@ from typing import Literal
 import msgspec
 
 from consilium.applications.prescription import contract
-from consilium.applications.prescription.client import dispense_checks, order_marks
+from consilium.applications.prescription.client import dispense_checks, order_marks, suspensions
 from consilium.applications.prescription.client.delivery import (
     inbox as inbox,
     send as send,
@@ -351,7 +351,7 @@ async def claim(
         The prescription's new status, with its decrypted text.
 
     Raises:
-        Refused: `prescription.with_a_pharmacy`, `prescription.not_accredited`.
+        Refused: `prescription.with_a_pharmacy`, `prescription.not_accredited`, `prescription.prescriber_suspended`.
     """
     time_ms = await session.tip_ms()
     if not isinstance(slip, Permit):
@@ -361,6 +361,7 @@ async def claim(
         status = await show(session, status, others=others)
         _require_fillable(status, time_ms)
         await _require_not_erased(session, _require_text(status))
+        await suspensions.require_none(session, status, allows_unknown=True)
         return await submit_operations(session, status, [claim_operation], other_nodes=others, keep=keep)
     status = await look(session, slip.view)
     claim_operation = operation("prescription.claim", slip.claim.body)
@@ -370,6 +371,7 @@ async def claim(
         status = await show(session, status, others=others)
         _require_fillable(status, time_ms)
         await _require_not_erased(session, _require_text(status))
+        await suspensions.require_none(session, status, allows_unknown=True)
     except Refused:
         await release(session, status)
         raise
@@ -383,6 +385,7 @@ async def fill(
     amount: Decimal | None = None,
     *,
     fact: bytes | None = None,
+    issuer_confirmed: bool = False,
     tables: terminology.Tables | None = None,
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
@@ -394,6 +397,8 @@ async def fill(
         dispenses: The MedicationDispense records, from which the quantity is derived.
         amount: The quantity, overriding `dispenses`. With neither, the reported quantity is used.
         fact: The subject of the attestation that a payer can rely on.
+        issuer_confirmed: The issuer has told the pharmacist that a suspended prescriber's prescription is valid. This
+            counts only if the ledger does not show whether the prescription preceded the suspension.
         tables: The institution's drug tables, which identify substitutes and controlled substances.
         others: Additional nodes for the prescription's private data.
         keep: Saves the operation before submission, so that `finish` can resume it.
@@ -402,7 +407,8 @@ async def fill(
         The prescription's new status.
 
     Raises:
-        Refused: `prescription.more_than_prescribed`, `prescription.too_early`, `prescription.not_the_holder`.
+        Refused: `prescription.more_than_prescribed`, `prescription.too_early`, `prescription.not_the_holder`,
+            `prescription.prescriber_suspended`, `prescription.prescriber_unconfirmed`.
     """
     status, time_ms, operations = await _status_of(session, slip), await session.tip_ms(), list[Operation]()
     if status.state.pharmacy is None and isinstance(status.slip, Slip):
@@ -425,6 +431,7 @@ async def fill(
         raise
     status = await show(session, status, others=others)
     await _require_not_erased(session, _require_text(status))
+    await suspensions.require_none(session, status, allows_unknown=issuer_confirmed)
     if is_reported:
         note, encrypted_note = await read_note(session, status, contract.REPORT_LETTER, others), None
         quantity = note.entries[-1].amount
@@ -481,6 +488,7 @@ async def report(
     status = await show(session, status, others=others)
     note, _ = _checked_dispensing(session, status, dispenses, amount, time_ms, tables)
     await _require_not_erased(session, _require_text(status))
+    await suspensions.require_none(session, status, allows_unknown=True)
     encrypted_note = _encrypt_note(status, note)
     report_operation = operation(
         "prescription.report", contract.Report(*status.names(), letter_digest(encrypted_note))
@@ -610,6 +618,7 @@ async def supply(
             quantity = amount or checks.amount_of(
                 prescription_text, previous_note, dispenses, time_ms, is_emergency=True
             )
+    await suspensions.warn(session, status)  # The medicine has been handed over, so it must be recorded.
     note = _with_entry(session, status, "supply", amounts.require_amount(quantity), dispenses, time_ms)
     encrypted_note = _encrypt_note(status, note)
     ledger_parts = contract.WHOLE if prescription_text is None else _to_ledger_parts(status, quantity)

@@ -15,7 +15,7 @@ import { amount } from "./words.js";
  * @typedef {{slip: string, number: number, seen: any, how: string, dosage: any[], is_whole: boolean, is_held: boolean, is_last: boolean,
  *   prescriber: string, account: string | null, is_ready: boolean, ordered_ms: number | null, allergies: string[] | null, is_death_reported: boolean,
  *   chart: import("./shared-lists.ts").SharedChart | null, stop: import("./stops.ts").Stop | null, is_stop_unchecked: boolean,
- *   alerts: import("consilium-web/portal/parts/cds-cards.ts").Card[]}} Shown
+ *   suspension: "at-issue" | "time-unknown" | null, alerts: import("consilium-web/portal/parts/cds-cards.ts").Card[]}} Shown
  */
 
 class Fill extends Page {

@@ -41,7 +41,7 @@ class Filling extends Part {
     const { seen, dosage, is_held: isHeld, is_last: isLast, is_whole: isWhole, is_ready: isReady } = this.shown;
     const how = dosageText(dosage);
     const isOpen = seen.state === "issued" ? isWhole : seen.state === "claimed" && isHeld;
-    const ready = isOpen ? Number(seen.ready ?? 0) : 0;
+    const ready = isOpen && this.shown.suspension !== "at-issue" ? Number(seen.ready ?? 0) : 0;
     const last = new Date(seen.until_ms - 1);
     return html`
       ${this.done ? html`<p class="told" role="status">${this.done}</p>` : nothing}
@@ -78,7 +78,8 @@ class Filling extends Part {
     const { slip, number } = this.shown;
     const packs = () => /** @type {any} */ (this.querySelector("cs-pack-list")).allCodes();
     const isFiled = () => /** @type {HTMLInputElement | null} */ (this.querySelector("input[name=chart]"))?.checked ?? false;
-    const give = (some) => this.#do("fill", { slip, number, amount: some, packs: packs(), chart: isFiled() }, (after) =>
+    const isConfirmed = () => /** @type {HTMLInputElement | null} */ (this.querySelector("input[name=confirmed]"))?.checked ?? false;
+    const give = (some) => this.#do("fill", { slip, number, amount: some, packs: packs(), chart: isFiled(), issuer_confirmed: isConfirmed() }, (after) =>
       [t("fill.gave", { amount: this.#amount(some || ready) }), after.seen.state === "issued" ? t("fill.rest") : ""].join(" "));
     const typed = (event) => {
       event.preventDefault();
@@ -86,6 +87,7 @@ class Filling extends Part {
     };
     return html`<cs-pack-list .session=${this.session} .act=${this.act}></cs-pack-list>
       ${this.shown.account ? html`<label class="check"><input name="chart" type="checkbox" checked> ${t("fill.chart")}</label>` : nothing}
+      ${this.shown.suspension ? html`<label class="check"><input name="confirmed" type="checkbox"> ${t("fill.suspension.confirmed")}</label>` : nothing}
       <div class="buttons"><button class="give" ?disabled=${this.isBusy} @click=${() => give("")}>${t("fill.all", { amount: this.#amount(ready) })}</button></div>
       <details><summary>${t("fill.part")}</summary><form class="part" @submit=${typed}>
         <label>${t("fill.amount", { unit: this.#amount(0).replace(/^\S+\s*/, "") })}<input name="amount" type="number" min="0" max=${ready} step="any" required></label>

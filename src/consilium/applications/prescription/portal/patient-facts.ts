@@ -19,13 +19,14 @@ function sharedLists({ allergies, chart, ordered_ms: orderedMs }: Shown): Templa
     <p class="soft">${t("fill.allergies.source", { date: new Date(orderedMs) })}</p></div>`;
 }
 
-/** Renders a prescriber's stop and the alerts, which belong directly under the medicine's name. */
-export function pharmacyAlerts({ stop, alerts, seen, is_stop_unchecked: isStopUnchecked }: Shown): unknown {
+/** Renders a prescriber's stop or suspension and the alerts, which belong directly under the medicine's name. */
+export function pharmacyAlerts({ stop, suspension, alerts, seen, is_stop_unchecked: isStopUnchecked }: Shown): unknown {
   const isBlocked = ["on_hold", "cancelled", "replaced"].includes(seen.state);
   const warning = stop ? t(`fill.stop.${stop.status}`, { day: recordedDay(stop.day) }) : isBlocked && t("fill.blocked");
-  if (!warning && !isStopUnchecked && !alerts.length) return nothing;
+  if (!warning && !suspension && !isStopUnchecked && !alerts.length) return nothing;
   return html`<section class="cds-cards" aria-label=${t("cds.title")}><h3 class="hidden">${t("cds.title")}</h3>
     ${warning ? html`<p class="cds-card tone-bad" role="alert"><b>${warning}</b></p>` : nothing}
+    ${suspension ? html`<p class="cds-card tone-bad" role="alert"><b>${t(`fill.suspension.${suspension}`)}</b></p>` : nothing}
     ${isStopUnchecked && !warning ? html`<p class="cds-card tone-warning">${t("fill.stop.unchecked")}</p>` : nothing}
     ${cardsView(alerts)}</section>`;
 }

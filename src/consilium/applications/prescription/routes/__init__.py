@@ -36,6 +36,7 @@ _FORBIDDEN: Final = (
 _CONFLICTS: Final = (
     *(contract.CANCELLED, contract.ON_HOLD, contract.REPLACED, contract.USED_UP, contract.WITH_A_PHARMACY),
     *(errors.DUPLICATE_ORDER, errors.GIVEN_ALREADY, errors.STOPPED, errors.SUSPECTED_DUPLICATE),
+    *(errors.PRESCRIBER_SUSPENDED, errors.PRESCRIBER_UNCONFIRMED),
 )
 
 

@@ -16,7 +16,7 @@ from typing import Final, get_args
 
 from consilium.appkit import Context, Request, Response, deaths, terminology_of
 from consilium.applications.prescription import client, contract
-from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.client import SlipStatus, suspensions
 from consilium.applications.prescription.errors import GIVEN_ALREADY
 from consilium.applications.prescription.formats import typed_orders
 from consilium.applications.prescription.model.delivery import ReturnReason
@@ -46,6 +46,7 @@ _DISPENSE_PARAMETERS: Final = {
     "quantity": "valueQuantity",
     "pack": "valueString",
     "chart": "valueBoolean",
+    "issuer-confirmed": "valueBoolean",
 }
 
 
@@ -131,7 +132,13 @@ async def dispense(context: Context, request: Request) -> Response:
     dispensing_point = await portal_dispensing_point(context.desk, "dispense")
     document = None if resource is None else encode_document(resource)
     tables = await terminology_of(context.database)
-    dispense_input = DispenseInput(amount, document, tables=tables, event=context.idempotency_key)
+    dispense_input = DispenseInput(
+        amount,
+        document,
+        tables=tables,
+        event=context.idempotency_key,
+        issuer_confirmed=bool(parameters.get("issuer-confirmed")),
+    )
     async with _locked_status(context, dispensing_point, slip) as previous_status:
         if (prescription_text := previous_status.text) is None:
             raise contract.NOT_THE_HOLDER()
@@ -207,6 +214,7 @@ async def _respond(
     own_order = await PharmacyOrders.at(context.session, context.database).own_order(status)
     if stop := (await stop_checks.check(context.desk, status)).stop or (own_order and own_order.stop):
         strict.note(stop.warning)
+    await suspensions.warn(context.session, status)
     if known_account is None and status.text is not None and not account_of(status.text.prescription.patient):
         known_account = await _patient_account(context, status.text)
     _, summary = await dispensing_point.save(status, account=known_account)

@@ -16,7 +16,7 @@ import msgspec
 
 from consilium.appkit import Act, Desk, deaths, terminology_of
 from consilium.applications.prescription import client, contract
-from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.client import SlipStatus, suspensions
 from consilium.applications.prescription.client.submission import Keep
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
 from consilium.applications.prescription.formats import display, typed_orders
@@ -77,7 +77,7 @@ class Filling(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request to dispense. `amount` is in the prescription's unit, or empty for all that is available now.
 
     `packs` are the codes of scanned packs, which are sold in the same transaction. `chart` files the dispensing in the
-    patient's chart.
+    patient's chart. `issuer_confirmed` answers the suspension `time-unknown`.
     """
 
     slip: Code
@@ -85,6 +85,7 @@ class Filling(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     amount: Annotated[str, msgspec.Meta(max_length=60)] = ""
     packs: Annotated[tuple[PackCode, ...], msgspec.Meta(max_length=PACKS_MAX)] = ()
     chart: bool = False
+    issuer_confirmed: bool = False
 
 
 class ScannedPack(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -117,7 +118,8 @@ class Shown(msgspec.Struct, frozen=True):
     `is_whole` that the code can sign. `how` is the dosage as text, and `dosage` has its FHIR elements.
     The patient sent `allergies`, `chart` and `stop` with an order at `ordered_ms`, and each is None if she did not.
     A `stop` can also come from the chart, if the pharmacy's institution may read it, and `is_stop_unchecked` is set
-    if it could not. `alerts` are the CDS Hooks cards that result from them.
+    if it could not. `alerts` are the CDS Hooks cards that result from them. `suspension` is set if the
+    prescriber was, or may have been, suspended when the prescription was issued.
     """
 
     slip: str
@@ -138,6 +140,7 @@ class Shown(msgspec.Struct, frozen=True):
     stop: SharedStop | None
     is_stop_unchecked: bool
     alerts: list[dict[str, Any]]
+    suspension: suspensions.Suspension | None
 
 
 class Waiting(msgspec.Struct, frozen=True):
@@ -175,7 +178,10 @@ async def fill(desk: Desk, request: Filling) -> Shown:
     dispensing_point, slip = await _dispensing_point(desk), slips.read(request.slip)
     tables = None if desk.database is None else await terminology_of(desk.database)
     dispense_input = DispenseInput(
-        typed_orders.amount(request.amount) if request.amount else None, None, tables=tables
+        typed_orders.amount(request.amount) if request.amount else None,
+        None,
+        tables=tables,
+        issuer_confirmed=request.issuer_confirmed,
     )
 
     async def dispense(status: SlipStatus, outbox_store: Keep) -> SlipStatus:
@@ -392,6 +398,7 @@ async def _portal_view(desk: Desk, dispensing_point: DispensingPoint, slip: View
         stop=stop_check.stop or (own_order.stop if own_order else None),
         is_stop_unchecked=stop_check.is_incomplete,
         alerts=await _alerts(desk, status, own_order),
+        suspension=await suspensions.check(desk.session, status),
         is_death_reported=account is not None
         and bool(await deaths.stages(desk.session, desk.database, [account])),
     )

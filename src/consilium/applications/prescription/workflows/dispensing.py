@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -70,6 +71,7 @@ class DispenseInput(NamedTuple):
 
     Without any of these, it is the reported quantity or else all that is available now. `tables` holds the
     institution's drug tables. `event` gives a typed dispense its id, so that a retry is recognised.
+    `issuer_confirmed` is the argument of `client.fill`.
     """
 
     amount: typed_orders.Amount | None
@@ -78,6 +80,7 @@ class DispenseInput(NamedTuple):
     gtins: tuple[str, ...] = ()
     tables: terminology.Tables | None = None
     event: str = ""
+    issuer_confirmed: bool = False
 
     async def record(
         self,
@@ -92,14 +95,16 @@ class DispenseInput(NamedTuple):
 
         The time of handover is `at_ms`, or else now.
         """
-        if operation is client.fill:
+        is_fill = operation is client.fill
+        if is_fill:
             await _require_not_ended(dispensing_point, status)
+            operation = partial(operation, issuer_confirmed=self.issuer_confirmed)
         is_unspecified = (
             self.amount is None
             and self.dispense_file is None
             and not (self.notes or self.gtins or self.event)
         )
-        if is_unspecified and operation is client.fill and status.state.reported is not None:
+        if is_unspecified and is_fill and status.state.reported is not None:
             return await operation(dispensing_point.session, status, keep=outbox_store)
         # the operation raises the same error, unless the ledger has a more specific one
         with suppress(Refused):

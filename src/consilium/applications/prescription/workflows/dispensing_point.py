@@ -31,7 +31,7 @@ from consilium.appkit import (
     options,
 )
 from consilium.applications.prescription import client, contract
-from consilium.applications.prescription.client import SlipStatus, Unfinished
+from consilium.applications.prescription.client import SlipStatus, Unfinished, suspensions
 from consilium.applications.prescription.client.delivery import APPLICATION
 from consilium.applications.prescription.client.queries import cached_state, read_note
 from consilium.applications.prescription.client.submission import Interrupted, Keep, redeliver
@@ -244,6 +244,7 @@ class DispensingPoint:
         slip = await self.slips.find(slip_reference)
         resumed_status = await self.resume(slip)
         status = resumed_status or await self.with_text(await client.look(self.session, slip))
+        await suspensions.warn(self.session, status)
         answer = await self.answer(status, save_full_slip=save_full_slip)
         if resumed_status is not None and type(resumed_status.slip) is not type(slip):
             code = resumed_status.slip.code  # it was issued, but its code was never shown
