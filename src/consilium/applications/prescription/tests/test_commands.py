@@ -12,6 +12,7 @@ import pytest
 from typer.testing import CliRunner
 
 from consilium.appkit import StoreLocation
+from consilium.appkit.cli import signing
 from consilium.applications.prescription import client
 from consilium.applications.prescription.cli.commands import app
 from consilium.applications.prescription.formats import fhir, orders, typed_orders as typed
@@ -31,7 +32,7 @@ from consilium.applications.prescription.tests.fhir_fixtures import bundle, raw,
 from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.client.session import Session
 from consilium.ledger.errors import Refused
-from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.chain import START_MS, wallet_of
 from tests.support.clinical_vectors import decision
 from tests.unit.config.strict_fixtures import in_strict_mode
 
@@ -132,16 +133,26 @@ def test_a_repeated_fill_is_rejected_once_and_accepted_on_the_next_attempt() -> 
     assert there.run(app, *twenty)["given"] == "40"
 
 
-def test_a_second_fill_within_a_minute_says_how_to_undo_it() -> None:
+@pytest.mark.parametrize(
+    ("hours", "is_reversed", "warns"),
+    [(0, False, True), (5, False, True), (25, False, False), (0, True, False)],
+)
+def test_a_second_fill_within_a_day_says_how_to_undo_it(
+    hours: int, is_reversed: bool, warns: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def wait(here: Town) -> None:
+        if is_reversed:
+            await client.reverse(here.linden, slips.read(SLIP.code))
+        here.care.node.clock.wall_ms += hours * 3_600_000
+        await here.days(0)
+
     arguments = ["fill", "--slip", SLIP.code, "--amount", "20", *LINDEN, "--node", "there"]
-    first, second = (
-        CliRunner().invoke(app, arguments, obj=there.find) for there in (node(issued), node(issued, filled))
-    )
+    first = CliRunner().invoke(app, arguments, obj=node(issued).find)
+    monkeypatch.setattr(signing, "wall_ms", lambda: START_MS + hours * 3_600_000)
+    second = CliRunner().invoke(app, arguments, obj=node(issued, filled, wait).find)
     assert (first.exit_code, second.exit_code) == (0, 0)
-    assert ["twice within a minute" in " ".join(run.stderr.split()) for run in (first, second)] == [
-        False,
-        True,
-    ]
+    warning = "had already dispensed 20 tablet within the last 24 hours"
+    assert [warning in " ".join(run.stderr.split()) for run in (first, second)] == [False, warns]
 
 
 def test_issue_reports_a_missing_file_as_unreadable() -> None:

@@ -37,7 +37,8 @@ from consilium.applications.prescription.client.queries import cached_state, rea
 from consilium.applications.prescription.client.submission import Interrupted, Keep, redeliver
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
 from consilium.applications.prescription.formats.slip_files import FOLDER, SavedSlip
-from consilium.applications.prescription.model.document import account_of
+from consilium.applications.prescription.model.amounts import format_quantity
+from consilium.applications.prescription.model.document import Entry, account_of
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.workflows import (
@@ -48,6 +49,7 @@ from consilium.applications.prescription.workflows import (
 )
 from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.client import IDENTITY_SYSTEM, Outbox, RefusedByLedger, Session, Wallet, is_erased
+from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused
 
 CANCELLED_DETAIL: Final = "its doctor has stopped it, unless the patient or a pharmacy cancelled it"
@@ -56,10 +58,8 @@ HELD_ELSEWHERE_CODES: Final = frozenset({contract.NOT_THE_HOLDER.code, contract.
 """The errors to which the holding pharmacy's name is added."""
 REPEAT_WINDOW_MS: Final = 60_000
 """The window in which a second fill may be an accidental repeat of the first."""
-SECOND_DISPENSING: Final = (
-    "This pharmacy has now dispensed from this prescription twice within a minute. If you repeated the command by "
-    "mistake, undo the second dispensing with `consilium prescription reverse`."
-)
+REPEAT_WARNING_MS: Final = DAY_MS
+"""The window in which a pharmacy's second dispensing is recorded with a warning."""
 WHO: Final = {
     "client": "rejected by this client before anything was sent",
     "ledger": "rejected by the ledger",
@@ -150,6 +150,23 @@ def require_not_withdrawn(status: SlipStatus) -> None:
         raise contract.ON_HOLD()
 
 
+def _repeat_warning(status: SlipStatus) -> str:
+    """Return a warning if the latest dispensing follows a recent one by the same pharmacy, or else an empty string."""
+    dispensings: list[Entry] = []
+    for entry in status.note.entries if status.note else ():
+        dispensings = dispensings[:-1] if entry.act == "reverse" else [*dispensings, entry]
+    if status.text is None or len(dispensings) < 2:
+        return ""
+    previous, latest = dispensings[-2:]
+    if previous.pharmacy != latest.pharmacy or latest.time_ms >= previous.time_ms + REPEAT_WARNING_MS:
+        return ""
+    previous_amount = f"{format_quantity(previous.amount)} {status.text.limits.unit}".rstrip()
+    return (
+        f"This was recorded as a further dispensing. This pharmacy had already dispensed {previous_amount} "
+        "within the last 24 hours. If you repeated the command by mistake, run `consilium prescription reverse`."
+    )
+
+
 @dataclass(frozen=True, slots=True)
 class DispensingPoint:
     """A session, the saved slips and an output channel for operating on prescriptions.
@@ -191,8 +208,8 @@ class DispensingPoint:
                 require_not_withdrawn(status)
                 raise GIVEN_MEANWHILE(status_text.short_status(summary))
             new_status = await perform(status, outbox_store)
-            if was_just_filled:
-                self.report.note(SECOND_DISPENSING)
+            if warning := _repeat_warning(new_status):
+                self.report.note(warning)
             return new_status
 
         return await self.act(slip_reference, perform_unless_repeat)
