@@ -15,25 +15,31 @@ import { readSlip } from "./slip.js";
 const ISSUER_TIMEOUT_MS = 30_000;
 const POLL_INTERVAL_MS = 1_000;
 
-/** Returns once the ledger shows that no pharmacy can dispense the prescription. */
+/** Returns once the issuer has blocked the prescription, and throws if it has ended in another way or is still valid. */
 async function cancelAtIssuer(session: Session, patient: string, code: string, found: Found): Promise<void> {
   await channelTo(session, found.state.clinic, patient).call("cancel", code);
   const deadlineMs = performance.now() + ISSUER_TIMEOUT_MS;
   while (performance.now() < deadlineMs) {
     const { state } = await look(session, readSlip(code), found.number);
     if (state.state === "cancelled" || state.stopped) return;
+    if (state.state === "replaced") throw new Refused("portal.cancellation_replaced");
+    if (state.state === "filled" || state.state === "deleted") throw new Refused("portal.cancellation_too_late");
     await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
   }
   throw new Refused("portal.cancellation_waits");
 }
 
-/** Asks before cancelling, and returns whether it is done. `isDelivered` says that the issuer keeps the code for this patient. */
-export function cancelPrescription(session: Session, patient: string, code: string, found: Found, isDelivered: boolean): Promise<boolean> {
+/** Asks before cancelling, and returns whether the prescription may have changed. `isDelivered` says that the issuer keeps the code for this patient. */
+export async function cancelPrescription(session: Session, patient: string, code: string, found: Found, isDelivered: boolean): Promise<boolean> {
   const who = name(session, found.state.clinic);
   const shows = html`<p>${t("medicines.cancel.means")}</p>
     ${isDelivered ? html`<p>${sentence("medicines.cancel.issuer", { who })}</p>
       <label class="check"><input name="ownKey" type="checkbox"> ${t("medicines.cancel.myself")}</label>` : nothing}
     <p class="soft">${sentence("medicines.cancel.shows", { who })}</p>`;
-  return sign({ title: t("medicines.cancel"), button: t("medicines.cancel"), danger: true, shows, act: (form: FormData) =>
-    isDelivered && !form.has("ownKey") ? cancelAtIssuer(session, patient, code, found) : cancel(session, readSlip(code), found.number) });
+  let hasTried = false;
+  await sign({ title: t("medicines.cancel"), button: t("medicines.cancel"), danger: true, shows, act: (form: FormData) => {
+    hasTried = true;
+    return isDelivered && !form.has("ownKey") ? cancelAtIssuer(session, patient, code, found) : cancel(session, readSlip(code), found.number);
+  } });
+  return hasTried;
 }

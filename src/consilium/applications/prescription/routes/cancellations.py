@@ -89,7 +89,8 @@ async def end(context: JobContext, slip: View, patient: bytes, *, is_by_patient:
     status = await client.show(context.session, status)
     if status.text is not None:
         entry = chart_entries.request(status, status.text, patient, await context.session.tip_ms())
-        if entry["status"] not in ("cancelled", "stopped"):
+        is_too_late = is_by_patient and status.state.state == "filled"
+        if entry["status"] not in ("cancelled", "stopped") and not is_too_late:
             reason = "cancelled by the patient" if is_by_patient else "stopped by the prescriber"
             entry |= {"status": "stopped", "statusReason": {"text": reason}}
         await filing.update(context.database, "prescription", entry)

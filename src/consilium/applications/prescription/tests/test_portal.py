@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
@@ -15,14 +16,16 @@ from consilium import sdk
 from consilium.appkit import Report, StoreLocation
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.formats import orders
-from consilium.applications.prescription.model import permits, slip
-from consilium.applications.prescription.model.document import with_account
+from consilium.applications.prescription.model import checks, permits, slip
+from consilium.applications.prescription.model.document import Limits, with_account
+from consilium.applications.prescription.tests.client_fixtures import WRITTEN
 from consilium.applications.prescription.tests.messages import order_for_ada
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
 from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.people import identity
 from consilium.contracts.writing import reasons
 from tests.cluster.guests import admit_guest, two_hospitals as two_hospitals
 from tests.portal.at_work import endpoint_with, log_in
@@ -68,6 +71,104 @@ async def test_a_doctor_prescribes_and_a_pharmacist_dispenses_in_the_portal(
         await _fetched(cluster, board, visitor, pharmacist, *codes)
         await accredited(cluster, board, "prescribe", lee.identity)
         await _order_a_delivered_prescription(cluster, lee, visitor, pharmacist)
+
+
+async def test_a_patient_cancels_through_the_issuer_unless_a_pharmacy_dispenses_first(
+    two_hospitals: Any, visitor: Visitor
+) -> None:
+    cluster, page = two_hospitals, visitor.page
+    practice, linden = cluster.session(PRACTICE), cluster.session(LINDEN)
+    board = await admit_guest([practice, linden], "Board", "issuer")
+    lee = Wallet.create("Dr Lee", "practitioner")
+    await sdk.records.enrol(practice, "practitioner", lee)
+    await sdk.fhir.import_bundle(practice, cluster.patient.wallet, _chart(), cluster.clients)
+    await accredited(cluster, board, "prescribe", practice.identity, lee.identity)
+    await accredited(cluster, board, "dispense", linden.identity)
+    dialog = page.get_by_role("dialog")
+
+    async def cancel() -> None:
+        await page.get_by_role("button", name="Cancel it").click()
+        await dialog.get_by_text("cancels it for you").wait_for()
+        await dialog.get_by_role("button", name="Cancel it").click()
+
+    # The practice's gateway is not running yet, so the request waits.
+    collected_slip = await _deliver_prescription(cluster, lee)
+    await visitor.log_in(cluster, cluster.patient.wallet, "medicines")
+    await page.get_by_role("link", name="Amoxicillin").click()
+    await cancel()
+    await client.fill(linden, slip.read(collected_slip.code), amount=Decimal(20))
+    await dialog.get_by_text("a pharmacy has already given out all of it").wait_for()
+    await page.keyboard.press("Escape")
+    await page.get_by_text("You have been given all of it.").wait_for()
+
+    async with endpoint_with(cluster, PRACTICE):
+        cancelled_slip = await _deliver_prescription(cluster, lee)
+        await visitor.turn_to("medicines")
+        await visitor.turn_to(f"medicines/{cancelled_slip.code}")
+        await cancel()
+        await page.get_by_text("It was cancelled.").wait_for()
+    await cluster.wait_level()
+    assert (await client.look(practice, cancelled_slip)).state.state == "cancelled"
+
+
+async def test_a_pharmacist_is_warned_of_a_suspended_prescriber(
+    two_hospitals: Any, visitor: Visitor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, counter = two_hospitals, visitor.page
+    practice, linden = cluster.session(PRACTICE), cluster.session(LINDEN)
+    board = await admit_guest([practice, linden], "Board", "issuer")
+    lee, sam = (Wallet.create(name, "practitioner") for name in ("Dr Lee", "Sam"))
+    await sdk.records.enrol(practice, "practitioner", lee)
+    await accredited(cluster, board, "prescribe", practice.identity, lee.identity)
+    earlier = await client.issue(practice, lee, WRITTEN, _limits(practice))
+    await practice.act("identity.suspend", identity.Suspend(lee.identity), certified=True)
+    monkeypatch.setattr(
+        checks, "require_active_doctor", lambda state, text: None
+    )  # This is a modified client.
+    later = await client.issue(practice, lee, WRITTEN, _limits(practice))
+
+    async def with_unknown_time(route: Route) -> None:
+        response = await route.fetch()
+        await route.fulfill(response=response, json=await response.json() | {"suspension": "time-unknown"})
+
+    async with endpoint_with(cluster, LINDEN, sam):
+        await accredited(cluster, board, "dispense", linden.identity, sam.identity)
+        await log_in(visitor, cluster, LINDEN, "Sam")
+        await visitor.turn_to("fill")
+        await counter.keyboard.type(f"consilium:slip/{later.slip.code}\n")
+        await counter.get_by_role("alert").get_by_text("while its prescriber was suspended").wait_for()
+        assert await counter.get_by_role("button", name="Give").count() == 0
+
+        await visitor.intercept(LOOK, with_unknown_time)
+        await counter.keyboard.type(f"consilium:slip/{earlier.slip.code}\n")
+        await counter.get_by_role("alert").get_by_text("Ask the practice before you dispense").wait_for()
+        await counter.get_by_label("The practice has confirmed").check()
+        async with counter.expect_request(FILL) as sending:
+            await counter.get_by_role("button", name="Give 60 tablets").click()
+        assert (await sending.value).post_data_json["issuer_confirmed"]
+        await counter.get_by_text("60 tablets given.").wait_for()
+
+
+def _limits(practice: Session) -> Limits:
+    until_ms = practice.clock_ms + 28 * DAY_MS
+    return Limits(total=Decimal(60), portion=Decimal(60), unit="tablet", from_ms=0, until_ms=until_ms)
+
+
+async def _deliver_prescription(cluster: Any, doctor: Wallet) -> slip.View:
+    """Issue amoxicillin to the cluster's patient, and put it in her inbox."""
+    practice, account = cluster.session(PRACTICE), cluster.patient.wallet.identity
+    await cluster.wait_level()
+    request = json.dumps(order_for_ada(account, practice.clock_ms)).encode()
+    ((prescription, limits, _),) = await orders.parse_orders(practice, request, "", None, None)
+    store = SlipStore(StoreLocation(cluster.nodes[PRACTICE].path / "slips", signer=practice.wallet))
+    dispensing_point = DispensingPoint(practice, store, Report(as_json=True))
+    status = await dispensing_point.issue(
+        lambda keep: client.issue(practice, doctor, with_account(prescription, account), limits, keep=keep),
+        account,
+    )
+    await dispensing_point.save(status)
+    await cluster.wait_level()
+    return status.slip
 
 
 async def _prescribed(doctor: Visitor, lee: Wallet, folder: Path, medicine: str, amount: str) -> str:
@@ -235,15 +336,7 @@ async def _order_a_delivered_prescription(
 ) -> None:
     """The patient sends a prescription that she has never typed, and the pharmacy finishes it on its worklist."""
     practice, account = cluster.session(PRACTICE), cluster.patient.wallet.identity
-    await cluster.wait_level()
-    request = json.dumps(order_for_ada(account, practice.clock_ms)).encode()
-    ((prescription, limits, _),) = await orders.parse_orders(practice, request, "", None, None)
-    store = SlipStore(StoreLocation(cluster.nodes[PRACTICE].path / "slips", signer=practice.wallet))
-    await DispensingPoint(practice, store, Report(as_json=True)).issue(
-        lambda keep: client.issue(practice, doctor, with_account(prescription, account), limits, keep=keep),
-        account,
-    )
-    await cluster.wait_level()
+    await _deliver_prescription(cluster, doctor)
     portal, counter = patient.page, pharmacist.page
 
     async def send_and_open(*, may_write: bool, shares_lists: bool) -> None:

@@ -167,7 +167,9 @@ export default {
 
 
   "refused.prescription.bad_code": "Das ist nicht der Code eines Rezepts. Vergleichen Sie ihn Zeichen für Zeichen mit Ihrem Rezept.",
-  "refused.portal.cancellation_waits": "Die Praxis hat Ihre Anfrage, hat das Rezept aber noch nicht storniert. Das geschieht automatisch. Bis dahin kann jeder, der den Code hat, das Medikament abholen.",
+  "refused.portal.cancellation_too_late": "Das Rezept wurde nicht storniert, weil eine Apotheke bereits alles abgegeben hat. Wenn Sie das Medikament nicht abgeholt haben, informieren Sie die Praxis.",
+  "refused.portal.cancellation_replaced": "Die Praxis hat dieses Rezept durch ein neues ersetzt, für das Ihre Anfrage nicht gilt. Sie finden es bei Ihren Medikamenten.",
+  "refused.portal.cancellation_waits": "Die Praxis hat Ihre Anfrage, hat das Rezept aber noch nicht storniert. Das geschieht automatisch, sofern nicht vorher eine Apotheke alles abgibt. Bis dahin kann jeder, der den Code hat, das Medikament abholen.",
   "refused.prescription.look_only": "Mit diesem Code kann man nur nachsehen und nichts abholen. Nehmen Sie den, der auf Ihrem Rezept steht.",
   "refused.prescription.unknown": "Kein Rezept hat noch diesen Code. Fragen Sie dort nach, wo Sie ihn bekommen haben.",
   "refused.prescription.with_a_pharmacy": "Eine Apotheke arbeitet gerade daran. Fragen Sie dort nach.",

@@ -167,7 +167,9 @@ export default {
 
 
   "refused.prescription.bad_code": "This is not a prescription code. Check each character against your slip.",
-  "refused.portal.cancellation_waits": "The practice has your request, but has not cancelled the prescription yet. It will do so automatically. Until then, anyone who has the code can collect the medicine.",
+  "refused.portal.cancellation_too_late": "The prescription was not cancelled, because a pharmacy has already given out all of it. If you did not collect the medicine, tell the practice.",
+  "refused.portal.cancellation_replaced": "The practice has replaced this prescription with a new one, which your request does not cancel. Look for it in your medicines.",
+  "refused.portal.cancellation_waits": "The practice has your request, but has not cancelled the prescription yet. It will do so automatically, unless a pharmacy gives out all of it first. Until then, anyone who has the code can collect the medicine.",
   "refused.prescription.look_only": "This code can only show the prescription. To collect the medicine, use the code on your slip.",
   "refused.prescription.unknown": "No prescription has this code any more. Ask the person who gave it to you.",
   "refused.prescription.with_a_pharmacy": "A pharmacy is processing it. Contact that pharmacy.",
