@@ -14,6 +14,7 @@ ALLOWED = {
     "applications/accounts/client/queries.py": "A binary search reads single events.",
     "applications/accounts/client/statements.py": "It reads the time of the oldest event.",
     "applications/prescription/client/queries.py": "Each move of a token has another subject.",
+    "applications/prescription/client/suspensions.py": "A binary search reads single events.",
     "applications/trials/client/recruiting.py": "A binary search reads single events, and no position is stored.",
     "applications/vaccination/client.py": "It lists one certificate's events and stores no position.",
     "gateway/workflows/oversight/event_scan.py": "It reads a period for one response, and stores no position.",

@@ -187,6 +187,8 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "MANAGER",
         "PATIENT",
         "PRACTITIONER",
+        "STATUS_CHANGED",
+        "StatusChanged",
         "Suspend",
         "has_role",
         "key_standing",

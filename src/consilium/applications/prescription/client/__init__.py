@@ -58,6 +58,7 @@ from consilium.applications.prescription.model.document import Dispense, Limits,
 from consilium.applications.prescription.model.permits import Permit as Permit
 from consilium.applications.prescription.model.slip import Slip, View
 from consilium.client import (
+    CertifiedState,
     Committed,
     Outbox,
     RpcClient,
@@ -180,7 +181,8 @@ async def issue_signed(
     ledger_state = ledger(session, {contract.SLIPS.key(slip.place(0)): None})
     check_text = partial(checks.require_text, text=text, key=slip.signing.public, clinic=session.identity)
     await ledger_state.judge(partial(check_text, chain_id=session.chain_id))
-    await ledger_state.judge(partial(checks.require_active_doctor, text=text))
+    # A cached status could let through a prescription that every pharmacy would then refuse.
+    await CertifiedState(session.rpc).judge(partial(checks.require_active_doctor, text=text))
     encrypted_text = document.seal_text(slip.document_key, text)
     issue_body = ledger_limits.issue(slip, text.limits, letter_digest(encrypted_text), time_ms)
     operations = [operation("prescription.issue", issue_body)]

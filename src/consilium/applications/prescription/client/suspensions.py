@@ -50,7 +50,9 @@ async def check(session: Session, status: SlipStatus) -> Suspension | None:
         doctor = await status.known.judge(lambda state: identity.IDENTITIES.get(state, text.doctor))
         return None if doctor is None or doctor.status == "active" else "time-unknown"
     (first_change_ms, _), (last_change_ms, current_status) = changes[0], changes[-1]
-    is_signed_after_return = current_status == "active" and text.signed_ms >= last_change_ms
+    is_signed_after_return = (
+        current_status == "active" and last_change_ms <= text.signed_ms <= status.state.acted_ms
+    )
     if status.state.acted_ms < first_change_ms or is_signed_after_return:
         return None
     issued_ms = await _issue_time(session, status, text.signed_ms)

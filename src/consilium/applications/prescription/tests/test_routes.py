@@ -22,7 +22,7 @@ from playwright.async_api import expect
 from consilium import sdk
 from consilium.applications.prescription import client, privacy
 from consilium.applications.prescription.formats import display, orders
-from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.model import checks, slip as slips
 from consilium.applications.prescription.model.document import Text, with_account
 from consilium.applications.prescription.routes import cancellations
 from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
@@ -30,6 +30,7 @@ from consilium.client.operations.identity import sessions
 from consilium.client.wallet import Wallet
 from consilium.contracts.api import classes
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.people import identity
 from consilium.database import care_relationships, open_database
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -198,6 +199,38 @@ async def test_a_repeated_request_does_not_dispense_a_refill(town: Any) -> None:
     assert (first.status, again.status, "Idempotency-Key" in again.text) == (200, 409, True), again.text
     refill = await town.counter.post(DISPENSE, body, key="refill")
     assert [one["valueQuantity"]["value"] for one in of_type(refill.json, "Task")[0]["output"]] == [40, 20]
+
+
+async def test_both_gateways_enforce_a_prescribers_suspension(
+    town: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    doctor = Wallet.create("Dr Moss", "practitioner")
+    await sdk.records.enrol(town.session, "practitioner", doctor)
+    await town.cluster.wait_level()
+    await client.accredit(
+        town.cluster.session(2), doctor.identity, "prescribe", town.session.clock_ms + DAY_MS
+    )
+    await town.cluster.wait_level()
+    task = await drafted(town, prescriber=doctor.identity.hex())
+    await town.session.act("identity.suspend", identity.Suspend(doctor.identity), certified=True)
+    await town.cluster.wait_level()
+    reply = await town.ehr.post(
+        f"/fhir/Task/{task['id']}/$sign", signature(task, doctor, town.session.chain_id)
+    )
+    assert (reply.status, "prescription.not_accredited" in reply.text) == (403, True), reply.text
+
+    monkeypatch.setattr(
+        checks, "require_active_doctor", lambda state, text: None
+    )  # This is a modified client.
+    request = json.dumps(order(town.ada, town.session.clock_ms)).encode()
+    ((prescription, limits, _),) = await orders.parse_orders(town.session, request, "", None, None)
+    token = (await client.issue(town.session, doctor, prescription, limits)).slip.code
+    await town.cluster.wait_level()
+    assert "was suspended" in (await town.counter.post("/fhir/Task/$fetch", parameters(token=token))).text
+    confirmed = parameters(token=token)
+    confirmed["parameter"].append({"name": "issuer-confirmed", "valueBoolean": True})
+    reply = await town.counter.post(DISPENSE, confirmed)
+    assert (reply.status, "prescription.prescriber_suspended" in reply.text) == (409, True), reply.text
 
 
 async def test_a_changed_order_cancels_its_earlier_draft(town: Any) -> None:

@@ -99,7 +99,9 @@ async def test_a_reinstatement_does_not_validate_a_prescription_from_the_suspens
         earlier_slip = await issue(here)
         await suspend(here)
         invalid_slip = await issue(here)
+        postdated_slip = await issue(here, later(here.care, DAY_MS))
         await reinstate(here)
+        assert await said(client.fill(here.linden, postdated_slip, given(1))) == SUSPENDED
         later_slip = await issue(here)
         for fill_number in (1, 2):
             assert await said(client.fill(here.linden, invalid_slip, given(fill_number))) == SUSPENDED
