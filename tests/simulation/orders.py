@@ -56,6 +56,19 @@ class Region(linked_accounts.Region):
         await inputs.send_message(self.world.institution("North"), message)
         await self.wait()
 
+    async def order_message(self, patient, control, *, has_test=True):
+        """Send an order message of North's laboratory, such as `OC` for a cancellation."""
+        await self.world.once(inputs.register_number, "North", patient)
+        numbers = f"P-{patient}|F-{patient}"
+        segments = [
+            f"ORC|{control}|{numbers}||||||{self.time()}",
+            *[f"OBR|1|{numbers}|{POTASSIUM}"] * has_test,
+        ]
+        person = replace(self.world.person(patient), institution="North")
+        message = inputs.hl7_message(self.world, person, "ORM^O01^ORM_O01", str(segments), segments)
+        await inputs.send_message(self.world.institution("North"), message)
+        await self.come_to_rest()
+
     async def items(self, patient_ids, hospital):
         """Return the open items of a hospital's doctor, without those that announce an order to its performer."""
         items, path = [], "/staff/inbox?limit=100"
@@ -188,6 +201,31 @@ async def the_orderer_sees_that_the_performer_has_cancelled_its_copy_of_the_orde
     )
     await region.come_to_rest()
     assert await region.kinds(patient, "South") == ["cancelled"]
+    assert await region.states(patient, "South") == ["declined"]
+
+
+async def a_performers_order_message_declines_the_order(region):
+    for hospital, is_order_first in (("South", True), ("South", False), ("North", True)):
+        patient = await region.patient()
+        if is_order_first:
+            await region.order(patient, hospital)
+            await region.order_message(patient, "OK")
+            assert await region.states(patient, hospital) == ["sent"]
+        await region.order_message(patient, "OC", has_test=not is_order_first)
+        if not is_order_first:
+            await region.order(patient, hospital)
+            await region.come_to_rest()
+        ending = await region.states(patient, hospital), set(await region.kinds(patient, hospital))
+        assert ending == (["declined"], {"cancelled"}), (hospital, is_order_first, ending)
+        assert await region.states(patient, "North", "recipient") == ["declined"]
+
+
+async def a_cancelled_further_test_does_not_decline_the_order(region):
+    order = await region.order(patient := await region.patient())
+    further_test = {"identifier": [{"value": "other"}], "basedOn": [order], "status": "revoked"}
+    await region.write("North", patient, region.request(patient, "North", "") | further_test)
+    await region.come_to_rest()
+    assert await region.states(patient, "South") == ["sent"]
 
 
 async def a_tasks_output_is_the_reply(region):
@@ -313,6 +351,8 @@ SCENARIOS = (
     a_partial_report_keeps_its_order_open_in_either_sequence,
     a_report_without_a_status_ends_its_order_as_its_results_do,
     the_orderer_sees_that_the_performer_has_cancelled_its_copy_of_the_order,
+    a_performers_order_message_declines_the_order,
+    a_cancelled_further_test_does_not_decline_the_order,
     a_tasks_output_is_the_reply,
     an_order_among_many_records_is_sent,
 )

@@ -9,7 +9,7 @@ Source: FHIR R4 workflow-management.html, task.html#statemachine.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
@@ -124,7 +124,8 @@ def kind_of(resource: Resource, *, is_by_sender: bool, is_by_recipient: bool) ->
     """Return the part that a record can play. An institution that refers to itself is both parties."""
     resource_type = resource.get("resourceType")
     if resource_type == "ServiceRequest":
-        return "request" if is_by_sender else None
+        # The recipient's own copy of the order says how its work stands, as a Task does.
+        return "request" if is_by_sender else "task" if is_by_recipient else None
     if resource_type in DOCUMENT_TYPES and is_by_sender:
         is_letter = orders.is_referral_letter(resource) or not orders.order_links(resource)
         return "letter" if is_letter or not is_by_recipient else "reply"
@@ -133,6 +134,13 @@ def kind_of(resource: Resource, *, is_by_sender: bool, is_by_recipient: bool) ->
     kinds: dict[Any, Kind] = {"Task": "task", "Appointment": "appointment"}
     kinds |= dict.fromkeys((*DOCUMENT_TYPES, *RESULT_TYPES), "reply")
     return kinds.get(resource_type) if is_by_recipient else None
+
+
+def is_copy(order: Resource, references: Collection[str], order_numbers: Collection[tuple[str, str]]) -> bool:
+    """Return whether a performer's ServiceRequest stands for the request, and is not a further test that it caused."""
+    if order.get("intent") == "filler-order":
+        return orders.names_order(order, references, order_numbers)
+    return not orders.identifier_pairs(order).isdisjoint(order_numbers)
 
 
 def with_content(version: Version, resource: Resource, recipient: bytes, *, is_deleted: bool) -> Version:
@@ -189,9 +197,16 @@ def progress_of(versions: Iterable[Version], *, is_waiting: bool = False) -> Pro
         for version in ordered
         if version.kind != "request" and newest[version.resource].status not in (WITHDRAWN, "superseded")
     ]
-    other_steps = [
-        Step(name, version) for version in standing if (name := _STEPS[version.kind].get(version.status))
+    copies = [
+        version for version in standing if (version.kind, version.resource_type) == ("task", "ServiceRequest")
     ]
+    # A laboratory can split an order into several copies, and cancel only one of them.
+    is_refused = all(newest[version.resource].status == "revoked" for version in copies)
+    step_names = {version: _STEPS[version.kind].get(version.status) for version in standing}
+    step_names |= {
+        version: "declined" if is_refused and version.status == "revoked" else None for version in copies
+    }
+    other_steps = [Step(name, version) for version, name in step_names.items() if name]
     current_steps = [step for step in other_steps if newest[step.version.resource] is step.version]
     outcome = answers.outcome_of(
         [

@@ -23,6 +23,10 @@ def task(status, name="t", **elements):
     return name, {"resourceType": "Task", "status": status, **elements}
 
 
+def copy(status, name="c"):
+    return name, {"resourceType": "ServiceRequest", "status": status}
+
+
 def appointment(status, name="a", start="2027-02-01T09:00:00Z"):
     return name, {"resourceType": "Appointment", "status": status, "start": start}
 
@@ -69,6 +73,12 @@ def progress(*records, is_waiting=False):
         ([report("preliminary")], "accepted", "started"),
         ([report("preliminary"), report("final")], "replied", "started replied"),
         ([task("accepted"), report("final"), report("entered-in-error")], "accepted", "accepted"),
+        ([copy("active")], "sent", ""),
+        ([copy("completed")], "sent", ""),
+        ([task("accepted"), copy("active"), copy("revoked")], "declined", "accepted declined"),
+        ([copy("revoked"), copy("active")], "sent", ""),
+        ([copy("active", "e"), copy("revoked")], "sent", ""),
+        ([copy("revoked"), report("final")], "replied", "declined replied"),
         ([task("completed")], "completed", "completed"),
         ([task("completed"), report("partial")], "accepted", "completed started"),
         ([report("cancelled")], "declined", "declined"),

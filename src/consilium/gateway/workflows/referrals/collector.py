@@ -224,7 +224,7 @@ class Collector:
                 findings += sent
                 if not (sent or earlier_id):
                     early_answers += await self._early_answers(patient, content, event.time_ms)
-            elif owners := [referral for referral in known if belongs(content, referral)]:
+            if owners := [referral for referral in known if belongs(content, referral)]:
                 findings += [(referral, (content.record,)) for referral in owners]
             elif content.resource["resourceType"] == "Task":
                 findings += await self._answered_early(patient, content)

@@ -42,7 +42,9 @@ def apply(
     if referral.role == "sender":
         known_ids = {version.record for version in stored.versions}
         for version in referral.versions:
-            is_answer = version.kind == "reply" or (version.kind == "task" and version.letters)
+            is_answer = version.kind == "reply" or (
+                version.kind == "task" and (version.letters or version.status == "revoked")
+            )
             if is_answer and version.record not in known_ids:
                 check_answer(transaction, version.account or referral.patient, version.record, now_ms)
     if progress is not None and referral.peer != institution:
@@ -224,8 +226,10 @@ def _tell_sender(
     if earlier is not None and (earlier.state, earlier.booking) == (state, progress.booking):
         return
     follower = _follower_of(transaction, referral, now_ms)
-    refusals = [
-        step.version for step in progress.steps if (step.name, step.version.kind) == ("declined", "task")
+    refusals = [  # The inbox itself reports a cancelled result or copy of the order.
+        step.version
+        for step in progress.steps
+        if (step.name, step.version.resource_type) == ("declined", "Task")
     ]
     declined = refusals[-1] if refusals and state == "declined" else None
     if declined is not None:

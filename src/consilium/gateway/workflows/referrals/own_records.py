@@ -10,7 +10,14 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database.referrals import Referral
 from consilium.formats.fhir import orders
-from consilium.formats.fhir.referrals import DOCUMENT_TYPES, RESULT_TYPES, kind_of, with_focus
+from consilium.formats.fhir.referrals import (
+    DOCUMENT_TYPES,
+    RESULT_TYPES,
+    is_copy,
+    kind_of,
+    recipients_of,
+    with_focus,
+)
 from consilium.gateway.shared.charts import listing
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import read_own_record
@@ -73,6 +80,10 @@ def belongs(content: Content, referral: Referral) -> bool:
         return False
     requests = [version for version in referral.versions if version.kind == "request"]
     order_numbers = {number for request in requests for number in request.order_numbers}
+    if content.resource["resourceType"] == "ServiceRequest":
+        # An order that the recipient addresses to the sender, which may be itself, is a referral of its own.
+        is_request = referral.peer in recipients_of(content.resource)
+        return not is_request and is_copy(content.resource, referral.references, order_numbers)
     letters = (letter for request in requests for letter in request.letters)
     return (
         (kind == "letter" and is_named(content.addresses, letters))
@@ -94,11 +105,13 @@ async def earlier_records(
     *,
     ordered_ms: int,
     references: Collection[str] = (),
+    with_orders: bool = False,
     is_wanted: Callable[[Content], bool],
 ) -> list[bytes]:
     """Return own records that were written before the gateway knew of their order. Raises Refused `rpc.*`.
 
     It decrypts the records with these `references`, and those since shortly before the order that can be answers.
+    `with_orders` counts ServiceRequests among them.
     """
     fingerprints = await journal.database.query(journal.recorded, patient)
     named_ids = (
@@ -110,11 +123,12 @@ async def earlier_records(
         if references
         else set()
     )
+    answer_types = (*_ANSWER_TYPES, "ServiceRequest") if with_orders else _ANSWER_TYPES
     # A converted result comes with a report, which names the order.
     other_ids = {
         fingerprint.record
         for fingerprint in fingerprints
-        if fingerprint.kind not in _ANSWER_TYPES or (fingerprint.kind == "Observation" and fingerprint.source)
+        if fingerprint.kind not in answer_types or (fingerprint.kind == "Observation" and fingerprint.source)
     }
     lines = [
         line

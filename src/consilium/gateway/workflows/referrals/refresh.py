@@ -205,6 +205,7 @@ class Refresher:
                 account,
                 ordered_ms=min(version.time_ms for version in referral.versions if version.kind == "request"),
                 references=references,
+                with_orders="recipient" in roles,
                 is_wanted=lambda content: any(
                     belongs(content, replace(referral, role=role)) for role in roles
                 ),
@@ -252,6 +253,8 @@ class Refresher:
             )
             if is_self and kind == "letter" and is_output(content, referral):
                 kind = "reply"
+            if is_self and kind == "request" and history[0].record != referral.request:
+                kind = "task"
             # The other party's notice may name any record, so an own one must itself say that it belongs.
             is_known = any(version.resource == history[0].record for version in referral.versions)
             is_own_match = any(
