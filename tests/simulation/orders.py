@@ -228,6 +228,58 @@ async def a_cancelled_further_test_does_not_decline_the_order(region):
     assert await region.states(patient, "South") == ["sent"]
 
 
+async def a_revoked_consent_does_not_hide_that_an_order_has_ended(region):
+    async def revocable_order(reader):
+        patient = await region.patient({"North", "South"} - {reader})
+        session = region.world.session(patient)
+        consent_id, _ = await sdk.consent.grant(
+            session, region.world.identity(reader), ["TREAT"], not_after_ms=sdk.consent.FOREVER
+        )
+        order = await region.order(patient)
+        await region.come_to_rest()
+        assert await region.states(patient, "North", "recipient") == ["sent"]
+        await sdk.consent.revoke(session, consent_id)
+        await region.come_to_rest()
+        return patient, order
+
+    async def items_of(patient, hospital):
+        await region.come_to_rest()
+        items = (await region.doctor(hospital).get("/staff/inbox?limit=100")).accepted().json["items"]
+        return [item for item in items if item["patient"]["id"] == region.id(patient)]
+
+    patient, order = await revocable_order("North")
+    assert await items_of(patient, "North") == []
+    request = (await region.doctor("South").get(f"/fhir/{order['reference']}")).accepted().json
+    cancellation = request | {"status": "revoked", "reasonCode": [{"text": "Recovered"}]}
+    (await region.doctor("South").put(f"/fhir/{order['reference']}", cancellation)).accepted()
+    items = await items_of(patient, "North")
+    assert [(item["kind"], item["parts"][0]["change"]) for item in items] == [("order", "withdrawn")], items
+    assert not any(word in json.dumps(items) for word in ("Electrolytes", "Recovered")), items
+    (item,) = items
+    path = f"/staff/inbox/{item['id']}"
+    assert "Electrolytes" not in (await region.doctor("North").get(path)).accepted().text
+    (await region.doctor("North").post(f"{path}/acknowledgement", {"version": item["version"]})).accepted()
+    assert await items_of(patient, "North") == []
+    await region.consent(patient, "North")
+    await region.come_to_rest()
+    assert await region.states(patient, "North", "recipient") == ["cancelled"]
+
+    patient, order = await revocable_order("South")
+    refusal = {
+        "resourceType": "Task",
+        "status": "rejected",
+        "statusReason": {"text": "Haemolysed"},
+        "intent": "order",
+        "focus": order,
+        "for": {"reference": f"Patient/{region.id(patient)}"},
+    }
+    (await region.doctor("North").post("/fhir/Task", refusal)).accepted()
+    items = await items_of(patient, "South")
+    assert [(item["kind"], "Haemolysed" in json.dumps(item)) for item in items] == [("declined", False)], (
+        items
+    )
+
+
 async def a_tasks_output_is_the_reply(region):
     attachment = {
         "contentType": "text/plain",
@@ -353,6 +405,7 @@ SCENARIOS = (
     the_orderer_sees_that_the_performer_has_cancelled_its_copy_of_the_order,
     a_performers_order_message_declines_the_order,
     a_cancelled_further_test_does_not_decline_the_order,
+    a_revoked_consent_does_not_hide_that_an_order_has_ended,
     a_tasks_output_is_the_reply,
     an_order_among_many_records_is_sent,
 )

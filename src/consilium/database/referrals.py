@@ -24,6 +24,8 @@ Role = Literal["sender", "recipient"]
 ID_BYTES: Final = 16
 NOTICE_KINDS: Final[dict[Role, str]] = {"sender": "referral", "recipient": "referral-answer"}
 """The kind of notice that each party sends to the other."""
+ENDING_KINDS: Final[dict[Role, str]] = {"sender": "referral-cancelled", "recipient": "referral-declined"}
+"""The kind of notice with which each party says that it has ended a referral, if the other may not read that record."""
 
 SCHEMA: Final = StoreSchema("referrals")
 REFERRALS: Final = SCHEMA.table(

@@ -23,7 +23,7 @@ from consilium.contracts.writing import corrections
 from consilium.database import DatabaseTransaction, member_notices, referrals
 from consilium.database.jobs import Follower, ItemId
 from consilium.database.member_notices import Notice
-from consilium.database.referrals import NOTICE_KINDS, Referral, Role
+from consilium.database.referrals import ENDING_KINDS, NOTICE_KINDS, Referral, Role
 from consilium.formats.fhir import orders
 from consilium.formats.fhir.referrals import (
     DOCUMENT_TYPES,
@@ -118,7 +118,7 @@ class Collector:
             database=self._database,
             clock_ms=lambda: institution.clock_ms,
             select=lambda transaction, limit: member_notices.received(
-                transaction, tuple(NOTICE_KINDS.values()), limit
+                transaction, (*NOTICE_KINDS.values(), *ENDING_KINDS.values()), limit
             ),
             handle=self._take_notice,
             identify=lambda notice: ItemId(
@@ -134,9 +134,13 @@ class Collector:
             with self._database.write() as transaction:
                 if not member_notices.finish_unchanged(transaction, notice):
                     return
-                role: Role = "recipient" if notice.kind == NOTICE_KINDS["sender"] else "sender"
+                is_from_sender = notice.kind in (NOTICE_KINDS["sender"], ENDING_KINDS["sender"])
+                role: Role = "recipient" if is_from_sender else "sender"
                 referral = self._new(notice.patient, notice.subject, role, notice.member)
                 referral = referrals.current(transaction, referral) or referral
+                if notice.kind in ENDING_KINDS.values():
+                    effects.report_unread_ending(transaction, referral, self._institution.clock_ms)
+                    return
                 is_whole = len(notice.records) < NOTICE_RECORDS_MAX
                 is_behind = is_whole and not set(referral.shared) <= set(notice.records)
                 referrals.wake(transaction, replace(referral, is_peer_behind=is_behind), notice.records)

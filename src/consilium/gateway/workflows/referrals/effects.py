@@ -164,6 +164,31 @@ def _tell_recipient(
         inbox.close(transaction, patient, name, now_ms)
 
 
+def report_unread_ending(transaction: DatabaseTransaction, referral: Referral, now_ms: int) -> None:
+    """Tell staff that the other party has cancelled or declined an open referral, in a record that they may not read.
+
+    The worklist keeps its state, which only records decide. A recipient's item has nothing from the sender's records
+    but the patient and the date, because the consent no longer covers them.
+    """
+    if (progress := referral.progress) is None or progress.state not in OPEN_STATES:
+        return
+    part = _request_part(progress)
+    if referral.role == "sender":
+        follower = _follower_of(transaction, referral, now_ms)
+        item = replace(
+            _item(transaction, referral, "declined", part), clinician=follower.clinician if follower else b""
+        )
+    else:
+        part = replace(
+            part, title=part.resource_type, record=b"", title_record=part.record, change="withdrawn"
+        )
+        kind: inbox.Kind = "referral" if progress.request.is_referral else "order"
+        # The recipient's next answer closes the referral's own item, so this one has another name.
+        item = replace(_item(transaction, referral, kind, part), name=f"end for {_name(referral)}", link="")
+    if not inbox.add(transaction, item, now_ms):
+        inbox.change(transaction, item.patient, item.name, item.parts, now_ms)
+
+
 def _drop_informative_item(transaction: DatabaseTransaction, referral: Referral) -> None:
     """Delete the notice of the same referral that a recipient has got because it also follows the whole chart."""
     for item in inbox.of_patient(transaction, referral.patient):

@@ -422,6 +422,7 @@ class Refresher:
             access.propose(transaction, stored, referral.needs, now_ms)
             effects.apply(transaction, referral, stored, self._session.identity, now_ms)
             repeat_ms = _repeat_ms(referral)
+            referral = _with_ending_told(transaction, referral, stored, look.shareable, now_ms)
             referral = _notified(transaction, referral, look.shareable, repeat_ms, now_ms)
             # A request that could not be read or attested is tried again at growing intervals.
             retry_ms = min(max(now_ms - referral.changed_ms, RETRY_MS), repeat_ms)
@@ -458,6 +459,37 @@ def _repeat_ms(referral: Referral) -> int:
     if state == "sent" and referral.role == "sender":
         return UNANSWERED_REPEAT_MS
     return OPEN_REPEAT_MS if state in OPEN_STATES or referral.needs else KEPT_MS
+
+
+def _with_ending_told(
+    transaction: DatabaseTransaction,
+    referral: Referral,
+    stored: Referral,
+    shareable: tuple[bytes, ...],
+    now_ms: int,
+) -> Referral:
+    """Tell the other party that this one has cancelled or declined, if it may not read the record that says so.
+
+    The notice names only the request, which that party already knows.
+    """
+    earlier, progress = stored.progress, referral.progress
+    state = "cancelled" if referral.role == "sender" else "declined"
+    if progress is None or progress.state != state or (referral.role == "sender" and not referral.shared):
+        return referral
+    endings = [step.version for step in progress.steps if step.name == state]
+    if not endings or (ending := endings[-1]).record in shareable:
+        return referral
+    # The patient may have revoked her consent after the usual notice, but before the other party read the record.
+    is_news = earlier is None or earlier.state != state or ending.record in referral.shared
+    # A general referral must not reveal that a sensitive record exists.
+    if not is_news or (ending.is_sensitive and not progress.request.is_sensitive):
+        return referral
+    member_notices.send(
+        transaction, replace(referral.notice, kind=referrals.ENDING_KINDS[referral.role]), now_ms
+    )
+    return replace(
+        referral, shared=tuple(record_id for record_id in referral.shared if record_id != ending.record)
+    )
 
 
 def _notified(
