@@ -1,6 +1,8 @@
 """Tokens of different makes yield a passphrase, and a wrong PIN reaches a token only once."""
 
+import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from unittest.mock import MagicMock, Mock
 
@@ -9,6 +11,8 @@ import pytest
 from pkcs11 import Attribute
 from pkcs11.attributes import AttributeMapper
 
+from consilium.cli.gateway.wallet import gateway_wallet
+from consilium.config import pkcs11_token
 from consilium.config.layout import CONFIG_FILE, PIN_REFUSED_FILE, node_config
 from consilium.config.loader import write_config
 from consilium.config.pkcs11_token import token_passphrase
@@ -82,6 +86,37 @@ def test_separate_gateways_try_a_wrong_pin_once_between_them(token, tmp_path):
     assert token.open.call_count == 1
     token.flags, token.open.side_effect = pkcs11.TokenFlag.LOGIN_REQUIRED, None
     assert token_passphrase(node_config(folder)) == "01"
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("database_url", ["postgresql"], indirect=True)
+def test_gateways_that_start_together_try_a_wrong_pin_once(token, tmp_path, database_url, monkeypatch):
+    monkeypatch.setattr(pkcs11_token, "_LOGIN", nullcontext())  # Each thread stands for a process.
+    all_logging_in = threading.Barrier(3)
+
+    def refuse(**_):
+        with suppress(threading.BrokenBarrierError):
+            all_logging_in.wait(timeout=0.7)
+        token.flags |= pkcs11.TokenFlag.USER_PIN_COUNT_LOW
+        raise pkcs11.PinIncorrect
+
+    def start(name):
+        (folder := tmp_path / name).mkdir()
+        settings = {
+            "custodian": {"wallet_file": "west.wallet", "pkcs11_module": "token.so", "pkcs11_token": "west"},
+            "gateway": {"node": "https://node.west.example:7200"},
+            "database": {"url": database_url},
+        }
+        write_config(folder / CONFIG_FILE, settings)
+        with pytest.raises(Refused) as raised:
+            gateway_wallet(node_config(folder))
+        return raised.value.code
+
+    token.open.side_effect = refuse
+    with ThreadPoolExecutor(3) as pool:
+        codes = sorted(pool.map(start, ("first", "second", "third")))
+    assert codes == ["wallet.no_token", "wallet.no_token", "wallet.pin_refused"]
+    assert token.open.call_count == 1
 
 
 def test_a_node_starts_although_somebody_else_gave_a_wrong_pin(config, token):

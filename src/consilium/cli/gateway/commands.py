@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
-from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -19,10 +18,10 @@ from consilium.appkit.cli.runner import reported
 from consilium.cli.context import known_peers
 from consilium.cli.context.custodians import custodian_targets
 from consilium.cli.context.institutions import institution_targets
-from consilium.cli.context.nodes import ask_passphrase, node_config, target
+from consilium.cli.context.nodes import node_config, target
 from consilium.cli.gateway import clients, connector, folder, roles, staff
 from consilium.cli.gateway.database import database_of
-from consilium.config.institution_wallet import InstitutionWallet
+from consilium.cli.gateway.wallet import gateway_wallet
 from consilium.config.sections.values import GATEWAY_WORKERS_MAX
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
@@ -93,7 +92,7 @@ def start(
     with ExitStack() as stack:
         node_target = None if config.node.is_remote else target(str(node))
         genesis = ceremony.read_genesis(config.genesis_path)
-        wallet = InstitutionWallet.of(config, prompt=partial(ask_passphrase, config))
+        wallet = gateway_wallet(config)
         if node_target is None:
             from consilium.node.remote.process import serving_in_thread
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import ssl
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -14,8 +13,8 @@ from consilium.appkit.cli.output import Answer, example, reporting, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.timestamps import when
 from consilium.cli.context.custodians import custodian_targets
-from consilium.cli.context.nodes import ask_passphrase, node_config, target
-from consilium.config.institution_wallet import InstitutionWallet
+from consilium.cli.context.nodes import node_config, target
+from consilium.cli.gateway.wallet import gateway_wallet
 from consilium.config.sections.gateway import FollowSection
 from consilium.gateway import errors  # noqa: F401 (declares `following.bad_source`)
 from consilium.ledger.errors import Refused
@@ -89,7 +88,7 @@ def follow(
         sidecar_config = SidecarConfig(
             config,
             ceremony.read_genesis(config.genesis_path),
-            InstitutionWallet.of(config, prompt=partial(ask_passphrase, config)),
+            gateway_wallet(config),
             node_target,
             custodian_targets(custodian),
         )
