@@ -15,6 +15,7 @@ from unittest.mock import patch
 
 from consilium import sdk
 from consilium.database import care_relationships, open_database, recorded_deaths
+from consilium.gateway.workflows.review import later_writes
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from consilium.testkit.simulation import runner
@@ -306,6 +307,26 @@ async def a_replay_does_not_double_what_its_sender_has_repeated(way):
     assert len(await way.open_items()) == (type(way) is WAYS["FhirCreate"])
 
 
+async def a_replay_does_not_double_the_part_that_its_sender_has_repeated(way):
+    sent = await first_result(way)
+    await way.send(replace(sent, family="Okonkwo", results={SODIUM: 118, POTASSIUM: 4}))
+    await way.send(sent)
+    with suppress(Refused):
+        await way.assign(sent.patient, await way.open_items())
+    assert (await values(way, sent.patient), len(await way.open_items())) == ([118], 1)
+
+
+async def a_replay_finds_a_repetition_after_many_other_records(way):
+    sent = await first_result(way)
+    await way.send(replace(sent, family="Okonkwo"))
+    for value in (4, 5):
+        await way.send(replace(sent, results={POTASSIUM: value}))
+    await way.send(sent)
+    with suppress(Refused), patch.object(later_writes, "COMPARED_RECORDS_MAX", 2):
+        await way.assign(sent.patient, await way.open_items())
+    assert (await values(way, sent.patient), len(await way.open_items())) == ([4, 5, 118], 1)
+
+
 async def a_report_in_two_charts_opens_a_notice(way):
     sent, other, right = [await first_result(way) for _ in range(3)]
     for facts in (sent, other):
@@ -487,6 +508,8 @@ RUNS = {
         (a_replay_does_not_undo_what_its_sender_has_written_since, WAYS["Fhir"]),
         (a_replay_does_not_double_what_its_sender_has_repeated, WAYS["Fhir"]),
         (a_replay_does_not_double_what_its_sender_has_repeated, WAYS["FhirCreate"]),
+        (a_replay_does_not_double_the_part_that_its_sender_has_repeated, WAYS["FhirCreate"]),
+        (a_replay_finds_a_repetition_after_many_other_records, WAYS["FhirCreate"]),
         (a_replayed_file_without_times_does_not_undo_a_later_import, WAYS["Command"]),
         (a_replayed_file_without_times_does_not_undo_a_later_import, WAYS["Sdk"]),
         (a_program_moves_a_message_with_its_report_and_withdraws_a_shared_one, Hl7),

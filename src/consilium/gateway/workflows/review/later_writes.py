@@ -26,8 +26,8 @@ from consilium.ingest.queue.api import Change
 from consilium.ingest.review.items import Item
 from consilium.ingest.validation.references import ABOUT
 
-COMPARED_RECORDS_MAX: Final = 200
-"""A sender repeats a refused request soon, so only the first records that followed it are compared."""
+COMPARED_RECORDS_MAX: Final = 1_000
+"""The most later records of the same types that a replay decrypts."""
 _ADVICE: Final = (
     "Check the chart. Then discard this item, or edit its original to keep only what is still needed."
 )
@@ -72,8 +72,9 @@ async def still_needed(
     unnamed = [position for position, own_id in own_ids.items() if own_id not in stored_names]
     if any(not later_names.isdisjoint(identifiers[position]) for position in unnamed):
         raise Overtaken(f"the sender has since written a record with the same identifier. {_ADVICE}")
-    if unnamed and await _were_repeated(session, review_item, [resources[position] for position in unnamed]):
-        raise Overtaken(f"the chart has since received the same records. {_ADVICE}")
+    await _require_no_repetition(
+        session, database, review_item, [resources[position] for position in unnamed]
+    )
     return kept_changes
 
 
@@ -130,16 +131,28 @@ async def _has_later_version(session: Session, changes: Sequence[Change]) -> boo
     return any(version and version.later for version in await session.states(VERSIONS, record_ids))
 
 
-async def _were_repeated(session: Session, review_item: Item, resources: Sequence[Mapping[str, Any]]) -> bool:
-    """Return whether the item's chart has received the facts of all these resources since it was held."""
-    if (account := _account_of(review_item)) is None:
-        return False
-    lines = [line for line in await own_lines(session, account) if line.anchored_ms > review_item.held_ms]
-    missing_facts = list(map(facts_of, resources))
+async def _require_no_repetition(
+    session: Session, database: Database, review_item: Item, resources: Sequence[Mapping[str, Any]]
+) -> None:
+    """Raise Overtaken if the item's chart may have received the facts of any of these resources since it was held."""
+    if not resources or (account := _account_of(review_item)) is None:
+        return
+    resource_types = {resource.get("resourceType") for resource in resources}
+    versions = await asyncio.to_thread(lambda: IntakeJournal(database).recorded(account))
+    other_ids = {
+        version.record for version in versions if version.kind and version.kind not in resource_types
+    }
+    lines = [
+        line
+        for line in await own_lines(session, account)
+        if line.anchored_ms > review_item.held_ms and line.record not in other_ids
+    ]
+    held_facts = list(map(facts_of, resources))
     for line in sorted(lines, key=lambda line: line.anchored_ms)[:COMPARED_RECORDS_MAX]:
         record = await read_own_record(session, line.record)
-        if record and (facts := facts_of(record.resource)) in missing_facts:
-            missing_facts.remove(facts)
-            if not missing_facts:
-                return True
-    return False
+        if record and facts_of(record.resource) in held_facts:
+            raise Overtaken(f"the chart has since received the same {record.header.resource_type}. {_ADVICE}")
+    if len(lines) > COMPARED_RECORDS_MAX and not all(resource.get("identifier") for resource in resources):
+        raise Overtaken(
+            f"a record has no identifier, and the chart has since received too many records to compare. {_ADVICE}"
+        )
