@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+from unittest.mock import patch
 
 import pytest
 
 from consilium import sdk
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import NAMES
+from consilium.ingest.matching.reconciliation import own_lines, read_own_record
+from consilium.ingest.readers.hl7v2.resources import orders, reports
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of, network
 from consilium.testkit.synthetic.labelled import generate_labelled
@@ -98,3 +101,34 @@ async def test_hl7_messages_are_ordered_and_unapplied_changes_are_reported() -> 
         assert (stopped.unapplied, stopped.corrected) == ((), 1)
         unknown = await sdk.fhir.import_bundle(care.north, ada, hl7("RDE^O11", 9, "ORC|DC|P2").encode())
         assert unknown.unapplied == ("Order P2: no earlier record was changed",)
+
+
+@pytest.mark.parametrize("is_repeated", [True, False])
+async def test_records_of_an_earlier_converter_are_neither_doubled_nor_missed_by_a_change(
+    is_repeated,
+) -> None:
+    """Version 0.5.0 did not convert ORC-8 and OBR-29, so its records differ from a new conversion of their messages."""
+
+    def result(hour, status, value):
+        request = f"OBR|1|P3|F3|2823-3^Potassium^LN|||202603100600+0000{'|' * 18}{status}||||P1"
+        return hl7("ORU^R01", hour, request, f"OBX|1|NM|2823-3^Potassium^LN||{value}||||||{status}")
+
+    messages = hl7("ORM^O01", 8, "ORC|NW|P2||||||P1", "OBR|1|P2||2951-2^Sodium^LN") + result(8, "F", 6.8)
+    changes = hl7("ORM^O01", 9, "ORC|OC|P2") + result(9, "C", 4.1)
+    async with network() as care:
+        ada = Wallet.create("Ada", "patient")
+        with (
+            patch.object(orders, "parent_orders", lambda _: []),
+            patch.object(reports, "parent_orders", lambda _: []),
+        ):
+            await sdk.fhir.import_bundle(care.north, ada, messages.encode(), save=lambda _: None)
+        for content in (*[messages] * is_repeated, changes):
+            assert (await sdk.fhir.import_bundle(care.north, ada, content.encode())).unapplied == ()
+        await care.tick()
+        lines = [line for line in await own_lines(care.north, ada.identity) if line.later is None]
+        resources = [(await read_own_record(care.north, line.record)).resource for line in lines]
+        assert sorted(
+            (resource["resourceType"], resource["status"])
+            for resource in resources
+            if resource["resourceType"] not in ("Patient", "DocumentReference")
+        ) == [("DiagnosticReport", "corrected"), ("Observation", "corrected"), ("ServiceRequest", "revoked")]

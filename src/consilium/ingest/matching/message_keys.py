@@ -22,6 +22,8 @@ class MessageKeys:
         self.notes: dict[bytes, list[RecordFingerprint]] = {}
         self._fingerprinter = fingerprinter
         self._conversions: dict[tuple[bytes, bytes], list[RecordFingerprint]] = {}
+        self._essences: dict[tuple[bytes, bytes, bytes], list[bytes]] = {}
+        """The essences of each message's numbered resources, by its hash, their identifiers and their codes."""
 
     def read(self, original: RecordFingerprint, resource: Mapping[str, Any]) -> None:
         """Convert the message in a record, if it has one. This is CPU-heavy."""
@@ -40,6 +42,9 @@ class MessageKeys:
             converted = self._fingerprinter.of(b"", header, parse(entry.raw), version)
             if converted.key and not converted.is_original and converted.kind != "Patient":
                 self._conversions.setdefault((original.source, converted.essence), []).append(converted)
+                if converted.marks:
+                    names = (original.source, converted.marks, converted.concept)
+                    self._essences.setdefault(names, []).append(converted.essence)
             self.notes.setdefault(original.record, []).extend(
                 order_status.status_note(
                     self._fingerprinter.mark("group", change.group), change.status, version
@@ -48,8 +53,13 @@ class MessageKeys:
             )
 
     def with_key(self, fingerprint: RecordFingerprint) -> RecordFingerprint:
-        """Return a record's fingerprint with its sender's keys and times, if its message converts to that content."""
-        if not (conversions := self._conversions.get((fingerprint.source, fingerprint.essence))):
+        """Return a record's fingerprint with its sender's keys and times, if its message converts to that record.
+
+        An earlier release may have converted other fields, so identifiers and codes suffice if they are unambiguous.
+        """
+        essences = set(self._essences.get((fingerprint.source, fingerprint.marks, fingerprint.concept), ()))
+        essence = essences.pop() if len(essences) == 1 else fingerprint.essence
+        if not (conversions := self._conversions.get((fingerprint.source, essence))):
             return fingerprint
         converted = conversions.pop(0)
         return fingerprint._replace(
