@@ -230,7 +230,8 @@ class InboxRoutes:
         requester = await person(request, self._tokens)
         seen, row = await read_value(request, SeenVersion), await self._require(request, requester)
         if not row.item.review_item:
-            request_facts.report(patients=[row.item.patient], records=[part.record for part in row.parts])
+            record_ids = [part.record for part in row.parts if part.record]
+            request_facts.report(patients=[row.item.patient], records=record_ids)
         if (row.item.is_responsible and hides_serious_result(row.item, row.parts)) or not all(
             roles_allow(requester, part.resource_type, is_sensitive=part.is_sensitive)
             for part in row.item.parts
