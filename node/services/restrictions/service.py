@@ -125,10 +125,18 @@ class PendingRestrictions:
         )
         await self.cache.current()  # The cache must be ready if the database fails.
         if not is_cut_off:
-            has_database = await asyncio.to_thread(lambda: self._database.was_created)
-            has_rows = has_database and await (await asyncio.to_thread(self._resubmission)).run_once()
-            self._is_busy = has_rows or bool(self._watched)
+            has_rows = await asyncio.to_thread(self._has_rows)
+            is_waiting = has_rows and await (await asyncio.to_thread(self._resubmission)).run_once()
+            self._is_busy = is_waiting or bool(self._watched)
         return Pause(0)
+
+    def _has_rows(self) -> bool:
+        """Return whether a restriction is stored. `Resubmission` imports the review queue, which takes long."""
+        if not self._database.was_created:
+            return False
+        from consilium.database import pending_restrictions
+
+        return pending_restrictions.has_rows_of_node(self._database())
 
     async def _store(self, transaction: Verified[Transaction]) -> None:
         def store() -> bool:

@@ -45,6 +45,7 @@ POSITION: Final = SCHEMA.table(
 )
 """The event up to which the node has looked for reads that followed a restriction made elsewhere."""
 _ENFORCED: Final = ENTRIES.select().where(ENTRIES.c.is_enforced == sa.true())
+_OF_NODE: Final = ENTRIES.select().where(ENTRIES.c.due_ms.is_(None))
 
 
 def add(transaction: DatabaseTransaction, restriction: PendingRestriction) -> None:
@@ -83,7 +84,14 @@ def of_patient(transaction: DatabaseTransaction, patient: bytes) -> list[Pending
 
 def of_node(transaction: DatabaseTransaction) -> list[PendingRestriction]:
     """Return the signed and the held restrictions, oldest first."""
-    return _unpack(transaction, transaction.execute(ENTRIES.select().where(ENTRIES.c.due_ms.is_(None))).all())
+    return _unpack(transaction, transaction.execute(_OF_NODE).all())
+
+
+def has_rows_of_node(database: Database) -> bool:
+    """Return whether `of_node` would return a restriction. This prepares SCHEMA."""
+    database.prepare(SCHEMA)
+    with database.read() as transaction:
+        return transaction.execute(_OF_NODE).first() is not None
 
 
 def enforced(database: Database) -> EnforcedRestrictions:

@@ -212,6 +212,10 @@ def _related_references(resource: Mapping[str, Any]) -> list[str]:
             for link in links if isinstance(links, list) else []:
                 if isinstance(link, dict) and isinstance(link.get("reference"), str):
                     references.append(link["reference"])
-    for path in ("encounter.identifier", "context.identifier", "context.encounter.identifier"):
-        references += map(visit_name, parts(select(resource, path)))
+    visits = parts(resource["encounter"]) if "encounter" in resource else []
+    if "context" in resource:
+        visits += parts(resource["context"]) + parts(select(resource, "context.encounter"))
+    for visit in visits:
+        if "identifier" in visit:
+            references += map(visit_name, parts(visit["identifier"]))
     return list(dict.fromkeys(references))

@@ -51,6 +51,13 @@ def test_only_one_of_two_nodes_replaces_an_expired_transaction(database):
         assert pending_restrictions.of_node(transaction) == [second]
 
 
+def test_the_node_has_rows_until_the_last_restriction_is_removed(database):
+    assert pending_restrictions.has_rows_of_node(database)
+    with database.write() as transaction:
+        pending_restrictions.remove(transaction, BLOCK)
+    assert not pending_restrictions.has_rows_of_node(database)
+
+
 def test_an_erasure_removes_her_block_for_good_and_keeps_a_suspension(database):
     suspension = PendingRestriction(b"suspension", None, 2, suspended=(DORA.id,), transaction=b"signed")
     with database.write() as transaction:

@@ -13,9 +13,9 @@ Resource = Mapping[str, Any]
 
 def parts(value: Any) -> list[dict[str, Any]]:
     """Return the objects in a list. Some systems write a single object without its list."""
-    return [
-        element for element in (value if isinstance(value, list) else [value]) if isinstance(element, dict)
-    ]
+    if isinstance(value, list):
+        return [element for element in value if isinstance(element, dict)]
+    return [value] if isinstance(value, dict) else []
 
 
 def resources(value: Any) -> list[dict[str, Any]]:

@@ -159,6 +159,7 @@ class _Evidence:
     labels: list[str] = field(default_factory=list)
     confidentiality: str | None = None
     labelled: bool = False
+    has_links: bool = False
     links: tuple[str, ...] = ()
     screening: Screening | None = None
     letter_keywords: Mapping[int, str] = field(default_factory=dict)
@@ -263,8 +264,9 @@ def _by_content(evidence: _Evidence, resource: Mapping[str, Any], table: Table) 
             _by_keywords(evidence, resource, table)
         elif is_report_text(resource):
             _by_keywords(evidence, {**resource, "valueString": ""}, table)
-        if resource_type == "ImagingStudy" or not link_elements(resource, table).isdisjoint(elements):
-            evidence.links = tuple(sources_of(resource, table))
+        evidence.has_links = resource_type == "ImagingStudy" or not link_elements(resource, table).isdisjoint(
+            elements
+        )
     if resource_type == "Consent" and _names_exclusions(resource, objects):
         evidence.add("confidentiality", [RESTRICTED], "it names whom or what the patient excludes")
     is_restricted = evidence.confidentiality in _RESTRICTING
@@ -492,6 +494,10 @@ def _follow_links(
     classes_by_reference: Mapping[str, tuple[int, ...]],
 ) -> None:
     """Propagate categories along links until nothing changes. A report's results share its links to orders."""
+    if not classes_by_reference and not any(evidence.classes for evidence in evidence_list):
+        return
+    for evidence, (_, resource) in zip(evidence_list, resources, strict=True):
+        evidence.links = tuple(sources_of(resource, table)) if evidence.has_links else ()
     index_by_reference = targets(resources, table)
     indexes_by_number: dict[str, list[int]] = {}  # Several orders or reports can share a number.
     has_listings = any(name.startswith(LISTED_RESULT) for name in classes_by_reference)

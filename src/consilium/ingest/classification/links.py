@@ -95,7 +95,7 @@ def is_document(resource: Mapping[str, Any], table: Table) -> bool:
 def links_of(resource: Mapping[str, Any], table: Table) -> tuple[str, ...]:
     """Return the references through which the resource inherits categories, normalised by `plain_reference`."""
     references: list[str] = []
-    _add_references(resource, link_elements(resource, table), references, is_inside_link=False)
+    _add_links(resource, link_elements(resource, table), references)
     return tuple(dict.fromkeys(references))
 
 
@@ -295,26 +295,32 @@ def _parent_reports(report: Mapping[str, Any]) -> list[str]:
     ]
 
 
-def _add_references(
-    value: Any, link_element_names: frozenset[str], references: list[str], *, is_inside_link: bool
-) -> None:
+def _add_links(value: Any, link_element_names: frozenset[str], references: list[str]) -> None:
+    """Append the references inside a resource's link elements, at any depth."""
+    for element in value if isinstance(value, list) else (value,):
+        if isinstance(element, dict):
+            for name, child in element.items():
+                if type(child) is str or name == "meta":
+                    continue
+                if name in link_element_names:
+                    _add_references(child, references)
+                else:
+                    _add_links(child, link_element_names, references)
+        elif isinstance(element, list):
+            _add_links(element, link_element_names, references)
+
+
+def _add_references(value: Any, references: list[str]) -> None:
     if isinstance(value, dict):
-        if is_inside_link:
-            reference = value.get("reference")
-            if isinstance(reference, str):
-                references.append(plain_reference(reference))
-            references += _identifiers(value.get("identifier"))
+        if isinstance(reference := value.get("reference"), str):
+            references.append(plain_reference(reference))
+        references += _identifiers(value.get("identifier"))
         for name, child in value.items():
             if type(child) is not str and name != "meta":
-                _add_references(
-                    child,
-                    link_element_names,
-                    references,
-                    is_inside_link=is_inside_link or name in link_element_names,
-                )
+                _add_references(child, references)
     elif isinstance(value, list):
         for child in value:
-            _add_references(child, link_element_names, references, is_inside_link=is_inside_link)
+            _add_references(child, references)
 
 
 def _identifiers(value: Any) -> list[str]:

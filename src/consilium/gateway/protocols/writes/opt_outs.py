@@ -46,6 +46,8 @@ def may_apply(requester: FhirRequester) -> bool:
 
 async def is_agreement(requester: FhirRequester, resource: Mapping[str, Any]) -> bool:
     """Return whether a Consent becomes an agreement to sharing. Raises Refused `rpc.*` if the node cannot tell."""
+    if resource.get("resourceType") != "Consent":
+        return False
     choice = stated_choice(resource, requester.session.clock_ms)
     is_permit = choice is not None and choice.decision == AGREED
     return is_permit and await sharing.rule(requester.session) is not None
