@@ -11,12 +11,14 @@ import pytest
 from pkcs11 import Attribute
 from pkcs11.attributes import AttributeMapper
 
+from consilium.cli.gateway import wallet
 from consilium.cli.gateway.wallet import gateway_wallet
 from consilium.config import pkcs11_token
 from consilium.config.layout import CONFIG_FILE, PIN_REFUSED_FILE, node_config
 from consilium.config.loader import write_config
 from consilium.config.pkcs11_token import token_passphrase
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 
 
 @pytest.fixture
@@ -117,6 +119,27 @@ def test_gateways_that_start_together_try_a_wrong_pin_once(token, tmp_path, data
         codes = sorted(pool.map(start, ("first", "second", "third")))
     assert codes == ["wallet.no_token", "wallet.no_token", "wallet.pin_refused"]
     assert token.open.call_count == 1
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("database_url", ["postgresql"], indirect=True)
+def test_a_gateway_whose_login_hangs_loses_its_turn(tmp_path, database_url, monkeypatch):
+    monkeypatch.setattr(wallet, "TURN_S_MAX", 0.2)
+    monkeypatch.setattr(wallet, "TURN_POLL", Retry(first_s=0.05, max_s=0.05, within_s=5.0))
+    settings = {
+        "custodian": {"pkcs11_module": "token.so", "pkcs11_token": "west"},
+        "database": {"url": database_url},
+    }
+    write_config(tmp_path / CONFIG_FILE, settings)
+    logins = []
+
+    def log_in(config, prompt):
+        logins.append(config)
+        # The first login does not end before a second gateway has started.
+        return gateway_wallet(config) if len(logins) == 1 else "the second gateway's wallet"
+
+    monkeypatch.setattr(wallet.InstitutionWallet, "of", log_in)
+    assert gateway_wallet(node_config(tmp_path)) == "the second gateway's wallet"
 
 
 def test_a_node_starts_although_somebody_else_gave_a_wrong_pin(config, token):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext
 from functools import partial
@@ -16,6 +17,8 @@ from consilium.runtime.retry import Retry
 
 LOGIN_LOCK: Final = "token-login"
 TURN_POLL: Final = Retry(first_s=0.05, max_s=0.5, within_s=120.0)
+TURN_S_MAX: Final = 60.0
+"""A gateway whose login hangs gives up its turn after this time, because its process would keep the lock for ever."""
 
 
 def gateway_wallet(config: Config) -> InstitutionWallet:
@@ -38,7 +41,10 @@ def _login_turn(config: Config) -> Iterator[None]:
             raise Refused(
                 "database.locked", "another gateway has not finished its login to the PKCS#11 token"
             )
+        expiry = threading.Timer(TURN_S_MAX, release)
+        expiry.start()
         try:
             yield
         finally:
+            expiry.cancel()
             release()
