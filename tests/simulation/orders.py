@@ -220,6 +220,30 @@ async def a_performers_order_message_declines_the_order(region):
         assert await region.states(patient, "North", "recipient") == ["declined"]
 
 
+async def a_partial_cancellation_does_not_decline_the_order(region):
+    """The laboratory cancels the potassium of a panel, of one of two orders with a number, and of a started order."""
+    for codes, states in ((["24326-1"], ["sent"]), (["2823-3", "2951-2"], ["sent", "declined"])):
+        patient = await region.patient()
+        for code in codes:
+            test = {"code": {"coding": [{"system": "http://loinc.org", "code": code}]}}
+            await region.write("South", patient, region.request(patient, "South", "North") | test)
+        await region.come_to_rest()
+        await region.order_message(patient, "OC")
+        assert await region.states(patient, "South") == states, (codes, await region.states(patient, "South"))
+        assert await region.states(patient, "North", "recipient") == states
+        assert "cancelled" in await region.kinds(patient, "South")
+
+    await region.order(patient := await region.patient())
+    sodium = "OBX|1|NM|2951-2^Sodium^LN||140|mmol/L|||||"
+    await region.report(patient, patient, "P", f"{sodium}P")
+    await region.order_message(patient, "OC")
+    assert await region.states(patient, "South") == ["accepted"]
+    await region.report(patient, patient, "F", f"{sodium}F")
+    await region.come_to_rest()
+    assert await region.states(patient, "South") == ["replied"]
+    assert await region.kinds(patient, "South") == ["cancelled", "corrected-result"]
+
+
 async def a_cancelled_further_test_does_not_decline_the_order(region):
     order = await region.order(patient := await region.patient())
     further_test = {"identifier": [{"value": "other"}], "basedOn": [order], "status": "revoked"}
@@ -404,6 +428,7 @@ SCENARIOS = (
     a_report_without_a_status_ends_its_order_as_its_results_do,
     the_orderer_sees_that_the_performer_has_cancelled_its_copy_of_the_order,
     a_performers_order_message_declines_the_order,
+    a_partial_cancellation_does_not_decline_the_order,
     a_cancelled_further_test_does_not_decline_the_order,
     a_revoked_consent_does_not_hide_that_an_order_has_ended,
     a_tasks_output_is_the_reply,

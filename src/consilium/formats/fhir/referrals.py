@@ -16,7 +16,7 @@ import msgspec
 
 from consilium.formats.fhir import answers, orders
 from consilium.formats.fhir.display import concept_text, mapping
-from consilium.formats.fhir.values import parts, text
+from consilium.formats.fhir.values import codes, parts, text
 
 Resource = Mapping[str, Any]
 Kind = Literal["request", "letter", "cancellation", "task", "appointment", "reply"]
@@ -30,6 +30,7 @@ TEXT_CHARS_MAX: Final = 1_000
 LINKS_MAX: Final = 16
 DOCUMENT_TYPES: Final = ("Composition", "DocumentReference")
 RESULT_TYPES: Final = ("DiagnosticReport", "Observation")
+_UNFINISHED_RESULT_STATUSES: Final = ("partial", "preliminary")
 _IDENTITY_SYSTEM: Final = "urn:consilium:identity"
 _ORGANIZATION: Final = re.compile(r"(?:.*/)?Organization/([0-9a-f]{32})")
 _LEDGER_ID: Final = re.compile(r"[0-9a-f]{32}")
@@ -72,6 +73,8 @@ class Version(msgspec.Struct, frozen=True):
         letters: A request's references to its letters, or a Task's references to its outputs.
         addresses: The references by which the author's other records can name this one.
         account: The patient's linked or merged account that has the record, if it is not the referral's own.
+        test_codes: The system and code of each coding of a request's test.
+        is_other_test: Whether the recipient's copy of the order names another test, such as one of a panel's.
     """
 
     record: bytes
@@ -94,6 +97,8 @@ class Version(msgspec.Struct, frozen=True):
     letters: tuple[str, ...] = ()
     addresses: tuple[str, ...] = ()
     account: bytes = b""
+    test_codes: tuple[tuple[str, str], ...] = ()
+    is_other_test: bool = False
 
 
 class Step(NamedTuple):
@@ -143,6 +148,20 @@ def is_copy(order: Resource, references: Collection[str], order_numbers: Collect
     return not orders.identifier_pairs(order).isdisjoint(order_numbers)
 
 
+def is_other_test(order: Resource, versions: Iterable[Version]) -> bool:
+    """Return whether a performer's order and the request share a code system, but none of its codes."""
+    requested_codes = {coding for version in versions for coding in version.test_codes}
+    performed_codes = _test_codes(order)
+    requested_systems = {system for system, _ in requested_codes}
+    is_comparable = any(system in requested_systems for system, _ in performed_codes)
+    return is_comparable and requested_codes.isdisjoint(performed_codes)
+
+
+def _test_codes(order: Resource) -> tuple[tuple[str, str], ...]:
+    codings = sorted((_short(system), _short(code)) for system, code in codes(order.get("code")) if code)
+    return tuple(codings[:LINKS_MAX])
+
+
 def with_content(version: Version, resource: Resource, recipient: bytes, *, is_deleted: bool) -> Version:
     """Add what a record says to a version that has only its kind and its data from the ledger."""
     reasons = [concept_text(resource.get(name)) for name in ("statusReason", "cancelationReason")]
@@ -173,6 +192,7 @@ def with_content(version: Version, resource: Resource, recipient: bytes, *, is_d
         is_referral=orders.is_referral(resource),
         order_numbers=tuple(sorted(orders.order_numbers_of(resource)))[-2 * LINKS_MAX :],
         letters=tuple(filter(None, letters))[:LINKS_MAX],
+        test_codes=_test_codes(resource),
     )
 
 
@@ -200,8 +220,10 @@ def progress_of(versions: Iterable[Version], *, is_waiting: bool = False) -> Pro
     copies = [
         version for version in standing if (version.kind, version.resource_type) == ("task", "ServiceRequest")
     ]
-    # A laboratory can split an order into several copies, and cancel only one of them.
-    is_refused = all(newest[version.resource].status == "revoked" for version in copies)
+    is_refused = _is_wholly_cancelled(
+        [newest[version.resource] for version in copies],
+        [newest[version.resource] for version in standing if version.kind == "reply"],
+    )
     step_names = {version: _STEPS[version.kind].get(version.status) for version in standing}
     step_names |= {
         version: "declined" if is_refused and version.status == "revoked" else None for version in copies
@@ -232,6 +254,15 @@ def progress_of(versions: Iterable[Version], *, is_waiting: bool = False) -> Pro
         _without_repeats(sorted([*request_steps, *other_steps], key=lambda step: step.version.time_ms)),
         [version for version in standing if version.kind == "letter" and newest[version.resource] is version],
         bookings[-1] if bookings else None,
+    )
+
+
+def _is_wholly_cancelled(copies: Sequence[Version], replies: Sequence[Version]) -> bool:
+    """Return whether the performer's copies cancel all of an order, and not only one of its tests."""
+    return (
+        all(copy.status == "revoked" for copy in copies)
+        and not all(copy.is_other_test for copy in copies)
+        and not any(reply.status in _UNFINISHED_RESULT_STATUSES for reply in replies)
     )
 
 

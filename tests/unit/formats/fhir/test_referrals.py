@@ -78,6 +78,7 @@ def progress(*records, is_waiting=False):
         ([task("accepted"), copy("active"), copy("revoked")], "declined", "accepted declined"),
         ([copy("revoked"), copy("active")], "sent", ""),
         ([copy("active", "e"), copy("revoked")], "sent", ""),
+        ([report("preliminary"), copy("revoked")], "accepted", "started"),
         ([copy("revoked"), report("final")], "replied", "declined replied"),
         ([task("completed")], "completed", "completed"),
         ([task("completed"), report("partial")], "accepted", "completed started"),

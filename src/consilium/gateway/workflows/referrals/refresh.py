@@ -27,7 +27,7 @@ from consilium.database.jobs import WorkQueue
 from consilium.database.referrals import Need, Referral
 from consilium.formats.fhir.display import mapping
 from consilium.formats.fhir.orders import order_numbers_of
-from consilium.formats.fhir.referrals import OPEN_STATES, Version, kind_of, with_content
+from consilium.formats.fhir.referrals import OPEN_STATES, Version, is_other_test, kind_of, with_content
 from consilium.formats.fhir.values import parts, text
 from consilium.gateway.protocols.applications.context import Services
 from consilium.gateway.shared.charts.chart import Entry
@@ -274,6 +274,8 @@ class Refresher:
             is_deleted = DELETED in parts(mapping(content.resource.get("meta")).get("tag"))
             recipient = referral.peer if referral.role == "sender" else own_id
             version = with_content(version, content.resource, recipient, is_deleted=is_deleted)
+            if (kind, version.resource_type) == ("task", "ServiceRequest"):
+                version = replace(version, is_other_test=is_other_test(content.resource, referral.versions))
             if account != referral.patient:  # That account's erasure would not find this row.
                 version = replace(version, account=account, title="", reason="", start="")
             referral = replace(
