@@ -9,8 +9,10 @@ import itertools
 import json
 from dataclasses import replace
 from random import Random
+from unittest.mock import patch
 
 from consilium import sdk
+from consilium.database import member_notices
 from consilium.testkit.simulation.actions import inputs
 from tests.simulation import linked_accounts
 
@@ -287,6 +289,21 @@ async def a_revoked_consent_does_not_hide_that_an_order_has_ended(region):
     await region.consent(patient, "North")
     await region.come_to_rest()
     assert await region.states(patient, "North", "recipient") == ["cancelled"]
+
+    for is_blocked_first in (True, False):
+        patient, order = await revocable_order("North")
+        path = f"/fhir/{order['reference']}"
+        cancellation = (await region.doctor("South").get(path)).accepted().json | {"status": "revoked"}
+        if is_blocked_first:
+            await region.consent(patient, "North", "deny")
+        with patch.object(member_notices, "send", wraps=member_notices.send) as send:
+            (await region.doctor("South").put(path, cancellation)).accepted()
+            assert len(await items_of(patient, "North")) == (not is_blocked_first)
+        is_told = any(call.args[1].kind == "referral-cancelled" for call in send.call_args_list)
+        assert is_told != is_blocked_first
+        if not is_blocked_first:
+            await region.consent(patient, "North", "deny")
+            assert await items_of(patient, "North") == []
 
     patient, order = await revocable_order("South")
     refusal = {

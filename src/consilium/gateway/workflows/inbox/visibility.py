@@ -8,6 +8,7 @@ from itertools import compress
 from typing import Final
 
 from consilium.appkit.policy.operations import OperationClass
+from consilium.client.linking.blocks import Extent
 from consilium.client.operations.charts.scope import scope_of
 from consilium.client.rpc.quorum import outage_since_ms
 from consilium.client.session import Session
@@ -131,12 +132,24 @@ class Visibility:
             candidates = {
                 part for part in candidates if not part.is_sensitive or states[part.record] is not None
             }
+        if unread_endings := {part for part in candidates if part.title_record and not part.record}:
+            extent = await self._institution_block(requester, patient)
+            candidates -= {part for part in unread_endings if extent.covers(is_sensitive=part.is_sensitive)}
         listed_ids = sorted({part.record for part in candidates} - {b""})
         erased_ids = await self._gate.forbidden_records(requester, patient, listed_ids)
         consented_ids = await self._consented(requester, patient, listed_ids, is_count) | {b""}
         return {
             part for part in candidates if part.record in consented_ids and record_ids[part] not in erased_ids
         }
+
+    async def _institution_block(self, requester: FhirRequester, patient: bytes) -> Extent:
+        """Return what the patient has denied to the whole institution, in any of her accounts."""
+        scope = await scope_of(self._institution, requester.purpose, patient, wait=False)
+        if not scope.blocked.isdisjoint(scope.general):
+            return Extent.ALL
+        limit = await self._gate.merged_limit(requester, patient)
+        own_extent = Extent.SENSITIVE if scope.blocked else Extent.NONE
+        return own_extent if limit is None else max(own_extent, limit.institution_block)
 
     async def _consented(
         self, requester: FhirRequester, patient: bytes, record_ids: Sequence[bytes], is_count: bool

@@ -74,6 +74,7 @@ class _ReferralSnapshot(NamedTuple):
     strays: frozenset[bytes] = frozenset()
     is_void: bool = False
     is_attestation_pending: bool = False
+    is_peer_blocked: bool = False
 
 
 class Refresher:
@@ -381,7 +382,10 @@ class Refresher:
         )
         shareable = () if is_silent else tuple(line.record for line in readable_lines)
         referral = replace(referral, needs=tuple(needs), is_waiting=is_waiting)
-        return _ReferralSnapshot(referral, shareable, is_attestation_pending=coverage == "pending")
+        is_blocked = not peer_scope.blocked.isdisjoint(access.compartments_of(list(chain(*histories))))
+        return _ReferralSnapshot(
+            referral, shareable, is_attestation_pending=coverage == "pending", is_peer_blocked=is_blocked
+        )
 
     def _remedied_letters(self, referral: Referral) -> list[AddressedLetter]:
         """Return the letters that the other party can read without a consent for their categories."""
@@ -424,7 +428,8 @@ class Refresher:
             access.propose(transaction, stored, referral.needs, now_ms)
             effects.apply(transaction, referral, stored, self._session.identity, now_ms)
             repeat_ms = _repeat_ms(referral)
-            referral = _with_ending_told(transaction, referral, stored, look.shareable, now_ms)
+            if not look.is_peer_blocked:
+                referral = _with_ending_told(transaction, referral, stored, look.shareable, now_ms)
             referral = _notified(transaction, referral, look.shareable, repeat_ms, now_ms)
             # A request that could not be read or attested is tried again at growing intervals.
             retry_ms = min(max(now_ms - referral.changed_ms, RETRY_MS), repeat_ms)
