@@ -21,7 +21,7 @@ from consilium.client import (
 )
 from consilium.contracts.api import identity
 from consilium.formats import strict
-from consilium.ledger.api import EVENT_BYTES_MAX, codec
+from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
 
 Suspension = Literal["at-issue", "time-unknown"]
 """The prescriber was suspended when the slip was issued, or the node cannot tell which of the two came first."""
@@ -39,23 +39,20 @@ async def check(session: Session, status: SlipStatus) -> Suspension | None:
     """Return how a suspension affects a decrypted prescription, or None if none does."""
     if (text := status.text) is None:
         return None
-    changes = [
-        (
-            change.event.time_ms,
-            codec.decode(change.event.data, identity.StatusChanged, EVENT_BYTES_MAX).status,
-        )
-        async for change in events_of(session.rpc, [identity.STATUS_CHANGED.name], text.doctor)
-    ]
-    if not changes:  # A node that started from a snapshot may lack the event.
+    changes = await _status_changes(session, text.doctor)
+    if not changes:
         doctor = await status.known.judge(lambda state: identity.IDENTITIES.get(state, text.doctor))
         return None if doctor is None or doctor.status == "active" else "time-unknown"
-    (first_change_ms, _), (last_change_ms, current_status) = changes[0], changes[-1]
-    is_signed_after_return = (
-        current_status == "active" and last_change_ms <= text.signed_ms <= status.state.acted_ms
-    )
-    if status.state.acted_ms < first_change_ms or is_signed_after_return:
+    first_change_ms, _ = changes[0]
+    if status.state.acted_ms < first_change_ms:
         return None
-    issued_ms = await _issue_time(session, status, text.signed_ms)
+    if status.place == status.slip.place(0):
+        issued_ms: int | None = status.state.acted_ms
+    else:
+        moves = await session.rpc.events(BEFORE_ALL, 1, [contract.CHANGED.name], status.slip.place(0))
+        if moves and moves[0].event.time_ms < first_change_ms:
+            return None
+        issued_ms = await _issue_time(session, status, text.signed_ms, moves[0].cursor) if moves else None
     if issued_ms is None:
         return "time-unknown"
     earlier_statuses = [new_status for change_ms, new_status in changes if change_ms <= issued_ms]
@@ -83,25 +80,42 @@ async def require_none(session: Session, status: SlipStatus, *, allows_unknown: 
         strict.note(WARNINGS[suspension])
 
 
-async def _issue_time(session: Session, status: SlipStatus, signed_ms: int) -> int | None:
+async def _status_changes(session: Session, doctor: bytes) -> list[tuple[int, str]]:
+    """Return the times of a doctor's status changes, each with the new status.
+
+    A node that started from a snapshot may lack them. A remote member, or a caller without the node's token, gets none.
+    """
+    try:
+        changes = [change async for change in events_of(session.rpc, [identity.STATUS_CHANGED.name], doctor)]
+    except Refused as refusal:
+        if refusal.code != "portal.unauthorised":
+            raise
+        return []
+    return [
+        (
+            change.event.time_ms,
+            codec.decode(change.event.data, identity.StatusChanged, EVENT_BYTES_MAX).status,
+        )
+        for change in changes
+    ]
+
+
+async def _issue_time(session: Session, status: SlipStatus, signed_ms: int, first_move: Cursor) -> int | None:
     """Return the block time at which a slip was issued, or None if it cannot be found.
 
-    The issue's event is indexed only by the issuer, so the search starts at the time that the doctor has stated.
+    The issue's event is indexed only by the issuer, so the search starts at the time that the doctor has stated. A
+    second search starts earlier, because the doctor's clock may be fast.
     """
-    first_key, issuer, kinds = status.slip.place(0), status.state.clinic, [contract.CHANGED.name]
-    if status.place == first_key:
-        return status.state.acted_ms
-    moves = await session.rpc.events(BEFORE_ALL, 1, kinds, first_key)
-    if not moves:
-        return None
-    start = await _position_before(session, issuer, signed_ms - CLOCK_SKEW_MS, moves[0].cursor.height)
-    searched_count = 0
-    async for change in events_of(session.rpc, kinds, issuer, start):
-        if change.cursor >= moves[0].cursor or searched_count == SEARCHED_EVENTS_MAX:
-            break
-        if codec.decode(change.event.data, contract.Changed, EVENT_BYTES_MAX).place == first_key:
-            return change.event.time_ms
-        searched_count += 1
+    first_key, issuer = status.slip.place(0), status.state.clinic
+    for start_ms in (signed_ms, signed_ms - CLOCK_SKEW_MS):
+        start = await _position_before(session, issuer, start_ms, first_move.height)
+        searched_count = 0
+        async for change in events_of(session.rpc, [contract.CHANGED.name], issuer, start):
+            if change.cursor >= first_move or searched_count == SEARCHED_EVENTS_MAX:
+                break
+            if codec.decode(change.event.data, contract.Changed, EVENT_BYTES_MAX).place == first_key:
+                return change.event.time_ms
+            searched_count += 1
     return None
 
 

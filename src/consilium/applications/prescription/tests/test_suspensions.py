@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,7 @@ from consilium.applications.prescription.tests.commands_fixtures import (
     issued,
     node,
 )
+from consilium.client import Cursor
 from consilium.contracts.people import identity
 from consilium.formats import strict
 from consilium.ledger.errors import Refused
@@ -142,3 +144,64 @@ def test_the_command_needs_a_confirmation_if_the_issue_is_not_found(monkeypatch:
     pharmacy_node, fill = node(issued, suspend, claim), ("fill", "--slip", SLIP.code, *LINDEN)
     assert pharmacy_node.run(app, *fill, status=1)["error"]["code"] == "prescription.prescriber_unconfirmed"
     assert pharmacy_node.run(app, *fill, "--issuer-confirmed")["state"] == "filled"
+
+
+def hide_events_about_identities(monkeypatch: pytest.MonkeyPatch, here: Town) -> None:
+    """Answer the pharmacy as a portal listener answers a remote member, or a caller without the node's token."""
+    read_events = here.linden.rpc.events
+
+    async def events(after: Cursor, limit: int, kinds: Sequence[str], subject: bytes) -> Any:
+        if subject in (here.doctor.identity, here.clinic.identity):
+            raise Refused("portal.unauthorised")
+        return await read_events(after, limit, kinds, subject)
+
+    monkeypatch.setattr(here.linden.rpc, "events", events)
+
+
+async def test_a_pharmacy_that_may_not_list_status_changes_relies_on_the_current_status(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with town() as here:
+        slip = await issue(here)
+        hide_events_about_identities(monkeypatch, here)
+        with strict.collect() as notes:
+            await client.fill(here.linden, await client.claim(here.linden, slip), given(1))
+            await client.supply(here.linden, slip, given(2, 10))
+        assert not notes.lines
+        await suspend(here)
+        assert await said(client.fill(here.linden, slip, given(3))) == UNCONFIRMED
+        assert (await client.fill(here.linden, slip, given(3), issuer_confirmed=True)).given == 50
+
+
+async def test_a_permit_does_not_validate_a_postdated_prescription_after_a_reinstatement() -> None:
+    async with town() as here:
+        await suspend(here)
+        slip = await issue(here, later(here.care, DAY_MS))
+        await reinstate(here)
+        await here.days(2)
+        permit = await client.allow(here.harbour, slip, here.linden.identity, later(here.care, DAY_MS))
+        status = await client.claim(here.linden, permit)
+        assert await said(client.fill(here.linden, status, given(1))) == UNCONFIRMED
+
+
+async def test_a_refill_needs_no_search_if_the_first_fill_preceded_the_suspension(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(suspensions, "SEARCHED_EVENTS_MAX", 0)
+    async with town() as here:
+        slip = await issue(here)
+        await client.fill(here.linden, slip, given(1))
+        await suspend(here)
+        for fill_number in (2, 3):
+            assert await said(client.fill(here.linden, slip, given(fill_number))) == ("ok", "")
+
+
+async def test_the_issue_is_found_after_a_busy_hour(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(suspensions, "SEARCHED_EVENTS_MAX", 8)
+    async with town() as here:
+        for _ in range(10):
+            await issue(here)
+        slip = await issue(here)
+        await suspend(here)
+        status = await client.claim(here.linden, slip)
+        assert await said(client.fill(here.linden, status, given(1))) == ("ok", "")
