@@ -45,7 +45,7 @@ from consilium.consensus.recovery import (
 from consilium.consensus.replica import Replica
 from consilium.consensus.restart import compact_vote, covers
 from consilium.ledger import codec
-from consilium.ledger.errors import PeerFault
+from consilium.ledger.errors import PeerFault, Refused
 from consilium.ledger.validators import VALIDATORS_MAX, Validator, ValidatorSet
 from tests.unit.consensus.parts import (
     BLOCK,
@@ -197,3 +197,11 @@ def test_the_largest_messages_fit_their_limits():
     )
     assert len(codec.encode(largest)) <= RECOVERY_BYTES_MAX
     assert len(codec.encode(Notice(True, SignedPlan(plan, approval), CHAIN))) <= NOTICE_BYTES_MAX
+
+
+def test_a_recovery_has_room_for_exactly_two_full_sets_of_confirmations():
+    full = replace(VALID, confirmations=VALID.confirmations[:1] * (2 * VALIDATORS_MAX))
+    assert codec.decode(codec.encode(full), Recovery, RECOVERY_BYTES_MAX) == full
+    too_many = replace(full, confirmations=[*full.confirmations, full.confirmations[0]])
+    with pytest.raises(Refused):
+        codec.decode(codec.encode(too_many), Recovery, RECOVERY_BYTES_MAX)

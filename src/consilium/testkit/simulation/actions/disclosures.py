@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections import Counter
+from collections.abc import Sequence
 from random import Random
 from typing import Final, Self
 
@@ -20,6 +22,8 @@ MARGIN_MS: Final = 10 * 60_000
 """The log joins a person's reads into one entry until they pause for this long."""
 PERIOD_MS: Final = 5 * 60_000
 """An institution stores one entry for all equal reads in each period of this length."""
+SPOOLED_S: Final = 3.0
+"""If its database is slow, a gateway logs a read in its spool. The patient sees that read within this time."""
 APPLICATION_ROUTE: Final = re.compile(r" /apps/([^/?]+)")
 REPORT_ROUNDS_MAX: Final = 15
 REPORT_STRIDE_S: Final = 20
@@ -28,11 +32,19 @@ REPORT_STRIDE_S: Final = 20
 async def check_log(world: World, patient: str) -> None:
     """Compare a patient's log with the disclosures that the model has seen."""
     earlier_disclosures = list(world.model.disclosures)
+    if await _log_problem(world, patient, earlier_disclosures):
+        await asyncio.sleep(SPOOLED_S)
+        if problem := await _log_problem(world, patient, earlier_disclosures):
+            raise Violation(LOGGED_ONCE, problem)
+
+
+async def _log_problem(world: World, patient: str, earlier_disclosures: Sequence[Disclosure]) -> str:
+    """Describe the first disclosure that a patient's log lacks, or return an empty string."""
     log = await world.call(patient, openings.openings_of)
     await _check_for_duplicates(world, patient)
     # An erasure deletes the institutions' own logs of their staff's reads.
     if world.network.faults or world.person(patient).erased.holds is not False:
-        return
+        return ""
     for disclosure in earlier_disclosures:
         if disclosure.patient != patient:
             continue
@@ -40,7 +52,8 @@ async def check_log(world: World, patient: str) -> None:
             continue
         if not any(_shows(world, opening, disclosure) for opening in log.openings):
             detail = f"{patient}'s log lacks the read by {disclosure.reader} through {disclosure.route}"
-            raise Violation(LOGGED_ONCE, f"{detail}; the unreachable logs are {list(log.errors.values())}")
+            return f"{detail}; the unreachable logs are {list(log.errors.values())}"
+    return ""
 
 
 def _shows(world: World, opening: openings.Opening, disclosure: Disclosure) -> bool:
