@@ -212,9 +212,9 @@ def routes_of(
     """Return all routes. The first match wins, so the routes for any resource type come last."""
     routes = [
         *(route for part in parts for route in part),
-        *validate_routes.routes(token_resolver),
         *searching.routes(token_resolver, charts, institutions=institutions),
         *reads.routes(token_resolver, charts, institutions),
+        *validate_routes.routes(token_resolver),
     ]
     return [*metadata.routes(capabilities, routes, health, applications), *routes]
 

@@ -138,7 +138,9 @@ class AuditTrail:
         parcels: dict[bytes | None, Parcel] = {}
 
         def parcel_of(patient: bytes | None) -> Parcel:
-            return parcels.setdefault(patient, Parcel(uuid.uuid4().hex, patient))
+            if patient not in parcels:
+                parcels[patient] = Parcel(uuid.uuid4().hex, patient)
+            return parcels[patient]
 
         for number, event in enumerate(events if self._has_feed or self._log is not None else ()):
             if self._has_feed:

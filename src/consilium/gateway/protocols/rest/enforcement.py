@@ -61,9 +61,10 @@ _log = structlog.get_logger("gateway")
 
 def is_read(request: web.Request) -> bool:
     """Return whether a request reads data: a GET, a search, an operation such as `$everything`, or a CDS hook."""
+    if request.method in (hdrs.METH_GET, hdrs.METH_HEAD):
+        return True
     parent_path, _, last_segment = request.path.rstrip("/").rpartition("/")
-    is_query = last_segment == "_search" or last_segment.startswith("$") or parent_path == "/cds-services"
-    return request.method in (hdrs.METH_GET, hdrs.METH_HEAD) or is_query
+    return last_segment == "_search" or last_segment.startswith("$") or parent_path == "/cds-services"
 
 
 @web.middleware

@@ -89,10 +89,11 @@ def routes(token_resolver: TokenResolver, sender_ids: SenderIds, writer: Writer)
     return [
         web.post(ROOT, handler.bundle),
         web.post(f"{ROOT}/{_TYPE}", handler.write),
+        # The router matches a path only once if its routes are adjacent.
         *(
             web.route(method, path, handler.write)
-            for method in (hdrs.METH_PUT, hdrs.METH_PATCH, hdrs.METH_DELETE)
             for path in (f"{ROOT}/{_TYPE}", f"{ROOT}/{_TYPE}/{ID}")
+            for method in (hdrs.METH_PUT, hdrs.METH_PATCH, hdrs.METH_DELETE)
         ),
         web.get(f"{ROOT}/{_TYPE}/{ID}/$anchor", handler.anchor),
     ]
