@@ -29,12 +29,20 @@ class WalletSource extends ChartSource {
   /** The height of the newest event. The worker waits until the state includes it. */
   #height = 0;
   #expiry = 0;
+  /** Whether an event has announced a change, whose update waits for its turn. */
+  #isScheduled = false;
   /** A load waits for this, so that the event subscription begins before the state that it reads. */
   #started: Promise<unknown> = Promise.resolve();
 
   constructor(reader: Reader, session: Session, patient: string, home: WalletHome) {
     super(reader, session, patient, "PATRQT");
     this.home = home;
+  }
+
+  /** The caller reads the records only once, so it also gets a change that has just been announced. */
+  override async whenLoaded(): Promise<void> {
+    if (this.#isScheduled) void this.refresh();
+    await super.whenLoaded();
   }
 
   protected async load(signal: AbortSignal): Promise<void> {
@@ -83,13 +91,12 @@ class WalletSource extends ChartSource {
   }
 
   protected async watch(signal: AbortSignal): Promise<void> {
-    let isScheduled = false;
     let updatedMs = 0;
     const schedule = async () => {
-      if (isScheduled) return;
-      isScheduled = true;
+      if (this.#isScheduled) return;
+      this.#isScheduled = true;
       await sleep(Math.max(0, updatedMs + UPDATE_INTERVAL_MS - Date.now()), signal);
-      [isScheduled, updatedMs] = [false, Date.now()];
+      [this.#isScheduled, updatedMs] = [false, Date.now()];
       await this.refresh();
     };
     for (let isFirst = true; !signal.aborted; isFirst = false) {
