@@ -19,7 +19,6 @@ GENERAL: Final = "general"
 CATEGORIES: Final = frozenset({GENERAL, "hiv", "psychiatry"})
 """The categories that the stories use. A provision that has all of them covers every category."""
 ONLY_GENERAL: Final = frozenset({GENERAL})
-CLAIMED: Final = "claimed account"
 FULL_ROLES: Final = frozenset({"clinician", "unassigned"})
 PHARMACY_KINDS: Final = (
     "AllergyIntolerance",
@@ -180,8 +179,10 @@ class Model:
         self.emergencies: list[Provision] = []
         self.disclosures: list[Disclosure] = []
         self.merges: list[Merge] = []
-        self.has_exchange = False
-        """Whether the members have chosen a default for sharing, so that hospitals attest treatments by themselves."""
+        self.is_opt_out = False
+        """Whether the members may have voted for `opt-out`. The patients of this model never record a choice."""
+        self._registrations: set[tuple[str, str]] = set()
+        self._referral_parties: set[tuple[str, str]] = set()
 
     @property
     def accounts(self) -> list[str]:
@@ -231,6 +232,39 @@ class Model:
             and block.grantee in (reader.name, reader.institution)
             and self.is_in_force(block) is not False
             for block in self.blocks.values()
+        )
+
+    def note_registration(self, patient: str, hospital: str) -> None:
+        """Remember that a hospital is about to receive a patient's details in a message or a file."""
+        self._note_care(self._registrations, patient, hospital)
+
+    def note_referral(self, patient: str, sender: str, recipient: str) -> None:
+        """Remember a referral that is about to be sent. Only one from the account's holder needs no consent."""
+        if self._may_hold(sender, patient):
+            for hospital in (sender, recipient):
+                self._note_care(self._referral_parties, patient, hospital)
+
+    def _note_care(self, pairs: set[tuple[str, str]], patient: str, hospital: str) -> None:
+        if self.is_opt_out and (patient, hospital) not in pairs:
+            note_change((patient, hospital))
+        pairs.add((patient, hospital))
+
+    def _may_hold(self, hospital: str, account: str) -> bool:
+        """Return whether a hospital holds an account, or may have taken it over from a former member."""
+        holder = self.people[account].institution
+        return holder == hospital or self.has_left(holder)
+
+    def may_treat(self, hospital: str, patient: str) -> bool:
+        """Return whether a hospital may have attested a treatment that opens a patient's general records.
+
+        Under `opt-out`, both parties of a referral do so. So does a hospital that holds and has registered one of
+        her accounts, while it cares for her. The model does not know when care begins or ends.
+        """
+        if not self.is_opt_out or patient not in self.people:
+            return False
+        return (patient, hospital) in self._referral_parties or any(
+            (account, hospital) in self._registrations and self._may_hold(hospital, account)
+            for account in (patient, *self.other_accounts(patient, hospital))
         )
 
     def is_before(self, deadline_ms: int) -> Answer:
@@ -302,19 +336,17 @@ class Model:
         if reader.name == item.writer and item.stored.holds is None:
             return None
         patient, category, parties = item.patient, item.category, (reader.name, reader.institution)
-        has_consent = all_of(
-            any_of(self.covers(self.consents.values(), patient, party, category) for party in parties),
+        has_consent = any_of(
+            self.covers(self.consents.values(), patient, party, category) for party in parties
+        )
+        has_treatment = all_of(category == GENERAL, self.may_treat(reader.institution, patient), None)
+        is_permitted = all_of(
+            any_of((has_consent, has_treatment)),
             any_of((not reader.roles <= PAYMENT_ROLES, all_of(self.has_left(reader.institution), None))),
             negate(self.is_blocked(patient, reader.institution, category)),
             negate(self.is_dead(patient)),
         )
-        # After a claim, the hospital that held the account attests a treatment while it cares for the patient.
-        person = self.people.get(patient)
-        is_former_holder = (
-            person is not None and CLAIMED in person.states and reader.institution == person.institution
-        )
-        may_treat = self.has_exchange and is_former_holder and category == GENERAL
-        has_basis = any_of((reader.institution == item.author, has_consent, None if may_treat else False))
+        has_basis = any_of((reader.institution == item.author, is_permitted))
         may_read = all_of(has_basis, negate(self.is_blocked(patient, reader.name, category)))
         # An emergency overrides everything above, but only for the requests that name it as their purpose.
         return any_of((may_read, all_of(self.covers(self.emergencies, patient, reader.name, category), None)))

@@ -273,7 +273,7 @@ class ChooseDefault(Action, frozen=True):
         earlier_proposals = await open_proposals(world, proposer)
         await vote(world, proposer, "sharing", self.default, *providers)
         (proposal,) = {*await open_proposals(world, proposer)} - {*earlier_proposals}
-        world.model.has_exchange = True
+        world.model.is_opt_out = self.default == "opt-out"
         await approve_proposal(world, proposal, voters)
         world.state(Exchange).default = self.default
 

@@ -15,7 +15,7 @@ from consilium.gateway.protocols.smart import store as smart_store
 from consilium.gateway.protocols.smart.staff_keys import permanent_wallets
 from consilium.ingest.importer import import_bundle
 from consilium.testkit.simulation.declarations import Action, pick, require
-from consilium.testkit.simulation.model import CLAIMED, CLINICIANS, Person
+from consilium.testkit.simulation.model import CLINICIANS, Person
 from consilium.testkit.simulation.network import Institution
 from consilium.testkit.simulation.world import World
 
@@ -70,7 +70,7 @@ async def claim_account(world: World, name: str, wallet: Wallet | None = None) -
         world.session(name), wallet or Wallet.create(name, "patient"), lambda new_wallet: None
     )
     world.wallets[name] = takeover.wallet
-    world.person(name).states.add(CLAIMED)
+    world.person(name).states.add("claimed account")
 
 
 async def hire(world: World, name: str, employer: str, *roles: str, has_standby_key: bool = True) -> Person:

@@ -126,6 +126,7 @@ class Refer(Action, frozen=True):
             self.marker, self.patient, caller.institution.name, "ServiceRequest", writer=self.clinician
         )
         referral = Referral(Notice(item, world.model.now_ms(), recipient=self.recipient))
+        world.model.note_referral(self.patient, item.author, self.recipient)
         inboxes.add_notice(world, referral.notice)
         world.state(Referrals)[self.marker] = referral
         request = {
