@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import os
 import random
+import sys
 from collections.abc import Callable
 from functools import cache, partial
 from importlib import import_module
@@ -21,6 +22,7 @@ from consilium.client.crypto import boxes, hybrid
 RSA_EXPONENT: Final = 65_537
 _SMALL_FACTORS: Final = math.factorial(2_000)
 _IMPORT_SYSTEM: Final = import_module("importlib._bootstrap")
+_system_random_bytes: Final = os.urandom
 _load_module: Final = _IMPORT_SYSTEM._find_and_load_unlocked
 
 Replacement = tuple[object, str, object]
@@ -49,7 +51,7 @@ def seeded_randomness(seed: str) -> list[Replacement]:
 
     return [
         (_IMPORT_SYSTEM, "_find_and_load_unlocked", partial(_load_without_drawing, rng)),
-        (os, "urandom", random_bytes),
+        (os, "urandom", partial(_draw_unless_for_sql, random_bytes)),
         (random, "_urandom", random_bytes),
         (bindings, "crypto_box_keypair", box_key_pair),
         (bindings, "crypto_box_seal", seal),
@@ -61,6 +63,16 @@ def seeded_randomness(seed: str) -> list[Replacement]:
         (jws_algs, "ECDSA", partial(ec.ECDSA, deterministic_signing=True)),
         (rsa_key, "generate_private_key", lambda key_size, **_: _rsa_key(next(key_numbers), key_size)),
     ]
+
+
+def _draw_unless_for_sql(random_bytes: Callable[[int], bytes], length: int) -> bytes:
+    """Return bytes from the story's generator, unless SQLAlchemy needs them to tell its aliases apart.
+
+    The product builds many queries once in a process, so only its first story would draw those bytes. They never
+    appear in the SQL.
+    """
+    is_for_sql = sys._getframe(1).f_globals.get("__name__", "").startswith("sqlalchemy.")
+    return _system_random_bytes(length) if is_for_sql else random_bytes(length)
 
 
 def _load_without_drawing(rng: random.Random, *arguments: Any) -> Any:
