@@ -22,17 +22,18 @@ def possible_readers(model, category=GENERAL):
 
 
 @pytest.mark.parametrize(
-    ("sender", "recipient", "readers"), [("South", "North", {"Grey", "House"}), ("North", "South", set())]
+    ("sender", "recipient", "readers"), [("South", "North", {"Grey", "House"}), ("North", "East", {"House"})]
 )
 def test_only_a_referral_from_the_accounts_holder_opens_the_chart(model, sender, recipient, readers):
     model.note_referral("Ben", sender, recipient)
     assert possible_readers(model) == readers
 
 
-@pytest.mark.parametrize(("hospital", "readers"), [("South", {"House"}), ("North", set())])
-def test_only_a_registration_at_the_accounts_holder_opens_the_chart(model, hospital, readers):
-    model.note_registration("Ben", hospital)
-    assert possible_readers(model) == readers
+def test_only_the_holders_of_a_patients_accounts_may_read_without_a_referral(model):
+    assert possible_readers(model) == {"House"}
+    model.people["Ben2"] = Person("Ben2", "East", linked_account="Ben")
+    model.people["Ben"].linked_account = "Ben2"
+    assert possible_readers(model) == {"House", "Kim"}
 
 
 def test_a_treatment_opens_nothing_that_is_sensitive_or_blocked_or_under_opt_in(model):

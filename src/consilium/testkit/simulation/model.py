@@ -181,8 +181,7 @@ class Model:
         self.merges: list[Merge] = []
         self.is_opt_out = False
         """Whether the members may have voted for `opt-out`. The patients of this model never record a choice."""
-        self._registrations: set[tuple[str, str]] = set()
-        self._referral_parties: set[tuple[str, str]] = set()
+        self._referral_recipients: set[tuple[str, str]] = set()
 
     @property
     def accounts(self) -> list[str]:
@@ -234,20 +233,12 @@ class Model:
             for block in self.blocks.values()
         )
 
-    def note_registration(self, patient: str, hospital: str) -> None:
-        """Remember that a hospital is about to receive a patient's details in a message or a file."""
-        self._note_care(self._registrations, patient, hospital)
-
     def note_referral(self, patient: str, sender: str, recipient: str) -> None:
         """Remember a referral that is about to be sent. Only one from the account's holder needs no consent."""
         if self._may_hold(sender, patient):
-            for hospital in (sender, recipient):
-                self._note_care(self._referral_parties, patient, hospital)
-
-    def _note_care(self, pairs: set[tuple[str, str]], patient: str, hospital: str) -> None:
-        if self.is_opt_out and (patient, hospital) not in pairs:
-            note_change((patient, hospital))
-        pairs.add((patient, hospital))
+            if self.is_opt_out:
+                note_change((patient, recipient))
+            self._referral_recipients.add((patient, recipient))
 
     def _may_hold(self, hospital: str, account: str) -> bool:
         """Return whether a hospital holds an account, or may have taken it over from a former member."""
@@ -257,15 +248,14 @@ class Model:
     def may_treat(self, hospital: str, patient: str) -> bool:
         """Return whether a hospital may have attested a treatment that opens a patient's general records.
 
-        Under `opt-out`, both parties of a referral do so. So does a hospital that holds and has registered one of
-        her accounts, while it cares for her. The model does not know when care begins or ends.
+        Under `opt-out`, a hospital that holds one of her accounts does so while it cares for her, and so does the
+        recipient of that hospital's referral. The model does not know when care begins or ends.
         """
         if not self.is_opt_out or patient not in self.people:
             return False
-        return (patient, hospital) in self._referral_parties or any(
-            (account, hospital) in self._registrations and self._may_hold(hospital, account)
-            for account in (patient, *self.other_accounts(patient, hospital))
-        )
+        accounts = (patient, *self.other_accounts(patient, hospital))
+        is_holder = any(self._may_hold(hospital, account) for account in accounts)
+        return is_holder or (patient, hospital) in self._referral_recipients
 
     def is_before(self, deadline_ms: int) -> Answer:
         """Return whether a deadline is still in the future."""

@@ -147,7 +147,6 @@ def _result_message(world: World, item: Item, *, has_wrong_person: bool = False)
 async def import_file(world: World, institution: Institution, patient: str, content: bytes) -> None:
     path = world.network.folder / f"export-{stable_id(content.decode())}.json"
     path.write_bytes(content)
-    world.model.note_registration(patient, institution.name)
     await institution.command("records", "import", str(path), "--patient", world.identity(patient).hex())
 
 
@@ -240,7 +239,6 @@ async def admit_patient(world: World, clinician: str, name: str, marker: str) ->
     if len(new_accounts := wallets.keys() - known_accounts) != 1:
         raise Violation(NOTHING_LOST, f"{name}'s admission created {len(new_accounts)} accounts")
     world.add_person(person, wallets[new_accounts.pop()])
-    world.model.note_registration(name, institution.name)
     # The hospital has the wallet, so it files this record under its own category only.
     await Write(clinician, name, "hiv", marker).run(world)
     await world.settle()
