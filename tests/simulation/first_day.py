@@ -1,6 +1,6 @@
 """Follow patients whom three hospitals know only from their feeds.
 
-Usage: `python -m tests.simulation.first_day opt-in|opt-out [SCENARIO...]`. It prints each scenario's result as JSON.
+Usage: `python -m tests.simulation.first_day GROUP [SCENARIO...]`. It prints each scenario's result as JSON.
 """
 
 import itertools
@@ -931,12 +931,16 @@ SCENARIOS = {
         a_restore_and_an_erasure_leave_the_other_links_working,
         a_confidential_patients_refusal_spreads_without_naming_her_hospital,
         a_hospital_that_is_still_indexing_is_asked_again,
+    ),
+    "opt-out/changes": (
         a_treatment_that_she_has_ended_returns_only_with_newer_care,
         undoing_a_link_returns_medication_decisions_to_both_prescribers,
         a_guardian_learns_nothing_of_a_confidential_visit,
         two_refusals_are_lifted_by_agreeing_at_both_hospitals,
         a_refusal_outlasts_its_linked_account_and_a_restore,
         a_link_to_a_confidential_provider_is_not_among_her_general_records,
+    ),
+    "opt-out/merges": (
         merged_accounts_are_all_found_by_a_later_search,
         merged_accounts_join_an_earlier_link_until_the_merge_is_undone,
         undoing_a_merge_keeps_the_first_link_working,
@@ -945,6 +949,8 @@ SCENARIOS = {
         a_merge_does_not_overrule_a_reviewer_of_another_merged_account,
         merged_accounts_at_both_hospitals_form_one_chart,
         merged_accounts_wait_for_a_reviewer_if_they_differ_or_the_reader_is_confidential,
+    ),
+    "opt-out/renewal": (
         # This scenario renews the treatments of all earlier patients, so add new ones after it.
         a_treatment_is_renewed_during_a_stay_and_ends_after_it,
         merged_accounts_join_a_link_whose_accounts_share_no_search_key,
@@ -953,16 +959,17 @@ SCENARIOS = {
         merged_accounts_get_no_answer_about_an_account_that_the_hospital_no_longer_holds,
     ),
 }
+"""Each group gets its own network, because a scenario slows down with every earlier patient."""
 
 
-def main(default, *prefixes):
-    failures = {}
+def main(group, *prefixes):
+    default, failures = group.partition("/")[0], {}
 
     async def play(_run, world, _story):
         for hospital in HOSPITALS:
             await people.hire(world, f"{hospital}-doctor", hospital, "clinician")
         region = Region(world)
-        for scenario in SCENARIOS[default]:
+        for scenario in SCENARIOS[group]:
             if scenario.__name__.startswith(prefixes or ""):
                 try:
                     await scenario(region)

@@ -19,18 +19,18 @@ pytestmark = [
 
 
 @cache
-def failures_under(default):
-    command = [sys.executable, "-m", first_day.__name__, default]
+def failures_in(group):
+    command = [sys.executable, "-m", first_day.__name__, group]
     return json.loads(subprocess.run(command, cwd=PROJECT, stdout=subprocess.PIPE, check=True).stdout)
 
 
 @pytest.mark.parametrize(
-    ("default", "name"),
+    ("group", "name"),
     [
-        (default, name)
-        for default, scenarios in first_day.SCENARIOS.items()
+        (group, name)
+        for group, scenarios in first_day.SCENARIOS.items()
         for name in (*(scenario.__name__ for scenario in scenarios), "errors")
     ],
 )
-def test_a_scenario_of_the_first_day(default, name):
-    assert failures_under(default)[name] is None, failures_under(default)[name]
+def test_a_scenario_of_the_first_day(group, name):
+    assert failures_in(group)[name] is None, failures_in(group)[name]

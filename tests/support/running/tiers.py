@@ -40,6 +40,7 @@ PARTS = {
     "cluster-a-f": r"tests/cluster/test_[a-f]",
     "cluster-g-z": r"tests/cluster/",
     "crashes": r"tests/safety/",
+    "simulation": r"tests/simulation/",
     "other": r"",
 }
 """The parts in which `.ci/full` runs the extended tier. A file belongs to the first part that matches its path."""

@@ -157,6 +157,7 @@ def test_each_extended_test_is_in_exactly_one_part(sample, tmp_path) -> None:
         "tests/cluster/test_week.py",
         "tests/new_folder/test_b.py",
         "tests/safety/test_crashes.py",
+        "tests/simulation/test_orders.py",
     ]
     for path in paths:
         (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)

@@ -8,7 +8,6 @@ Requests with the purpose BTG are then allowed until the emergency ends.
 from __future__ import annotations
 
 import base64
-from collections.abc import Mapping
 from typing import Any, Final, get_args
 
 from consilium.client.operations.charts.accounting_export import instant
@@ -34,9 +33,7 @@ NEXT_STEPS: Final = (
 )
 
 
-async def declaration(
-    requester: FhirRequester, patient: bytes, parameters: Mapping[str, Any]
-) -> dict[str, Any]:
+async def declaration(requester: FhirRequester, patient: bytes, parameters: object) -> dict[str, Any]:
     """Return FHIR Parameters with a draft emergency declaration, its description and the next steps.
 
     `parameters` has the `reason`, the `second` person (`Practitioner/…`) and an optional `until`.
@@ -88,9 +85,10 @@ async def declaration(
     }
 
 
-def _parameter_values(parameters: Mapping[str, Any]) -> dict[str, Any]:
+def _parameter_values(body: object) -> dict[str, Any]:
     """Return the parameter values by name, with references as strings."""
     values_by_name: dict[str, Any] = {}
+    parameters = body if isinstance(body, dict) else {}
     parameter_list = parameters.get("parameter")
     for parameter in parameter_list if isinstance(parameter_list, list) else []:
         if not isinstance(parameter, dict):

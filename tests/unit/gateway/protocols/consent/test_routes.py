@@ -197,6 +197,13 @@ async def test_break_glass_needs_two_signers_and_the_purpose_header(endpoint: En
     await endpoint.ask("GET", f"Consent?patient={patient.hex()}", headers={"Purpose-Of-Use": "BTG"})
 
 
+@pytest.mark.parametrize("body", [["x"], "x", 1, None])
+async def test_break_glass_refuses_a_body_that_is_no_resource(endpoint: Endpoint, body) -> None:
+    path = f"Patient/{endpoint.care.petra.identity.hex()}/$break-the-glass"
+    outcome = await endpoint.ask("POST", path, 400, **posted(body))
+    assert "must be a Parameters resource" in outcome["issue"][0]["details"]["text"]
+
+
 async def test_a_single_patient_token_cannot_access_another_patient(endpoint: Endpoint) -> None:
     endpoint.askers["dora"] = replace(endpoint.askers["dora"], patient=bytes(16))
     patient = endpoint.care.petra.identity.hex()
