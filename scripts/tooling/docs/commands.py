@@ -113,7 +113,7 @@ def _commands(command: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[
 def _format_parameter(parameter: Any) -> str:
     """Format an argument by its name, or an option by its longest flag. Optional ones are in brackets."""
     if parameter.param_type_name == "argument":
-        label = (parameter.metavar or parameter.name).upper().strip("[.]") + "…" * (parameter.nargs == -1)
+        label = (parameter.metavar or parameter.name).upper().strip("[.…]") + "…" * (parameter.nargs == -1)
     else:
         label = max((*parameter.opts,), key=len)
         if label in COMMON_OPTIONS:

@@ -33,4 +33,6 @@ def _cells(store_table: sa.Table) -> tuple[str, ...]:
     period = f"Until {unowned.until}." if unowned.days is None else f"For {unowned.days} days."
     if unowned.days == 0:
         period = "Until they expire."
+    elif unowned.days == 1:
+        period = "For one day."
     return prose(f"{owner} {unowned.reason}"), prose(period), prose(restore)

@@ -5,7 +5,7 @@
             await due_recalls(context), send_reminder, lambda recall: ItemId(recall.id, recall.patient)
         )
 
-If `send_reminder` raises an exception, operators see that recall in `consilium jobs`, and a later run tries it again.
+If `send_reminder` raises an exception, operators see that recall in `consilium jobs items`, and a later run retries it.
 """
 
 from __future__ import annotations

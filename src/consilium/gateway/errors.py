@@ -129,8 +129,9 @@ AREAS: Final = {
             "Ask the records' author to send them again. Its operator lists them with `consilium backup missing`.",
         ),
         "gateway.unreachable": CatalogueEntry(
-            "The institution's node is not responding, or the network cannot make access decisions at "
-            "present. Charts that are already open and held by this institution remain readable.",
+            "The gateway cannot answer at present. For example, its node is not responding, the network cannot make "
+            "access decisions, or the custodians are still copying a record. If the node runs but is cut off, staff "
+            "can still read and write this institution's own records.",
             "Retry after the time in the `Retry-After` header. Run `consilium node status` to check the "
             "node.",
         ),

@@ -8,7 +8,9 @@ AREAS: Final = {
     "Consents, treatment and representatives": {
         "consent.not_applied": CatalogueEntry(
             "A patient's choice about sharing was not applied, so other institutions may still read the records.",
-            "Ask the patient to make the change in the portal, or run `consilium consent` with the patient's wallet.",
+            "Ask the patient, and record her choice at reception or with `consilium sharing refuse` or "
+            "`consilium sharing agree`. For a narrower denial, ask her to use the portal, or run "
+            "`consilium consent import` with her wallet.",
         ),
         "consent.not_representable": CatalogueEntry(
             "The FHIR Consent contains an element that the ledger cannot represent. The message names the "
@@ -26,8 +28,8 @@ AREAS: Final = {
         ),
         "bundle.not_protected": CatalogueEntry(
             "An import is recorded, but the earlier records that it made sensitive are not protected yet.",
-            "Check the job `categories.charts` with `consilium jobs`. Without a gateway, repeat the import after "
-            "five minutes.",
+            "Check the job `categories.charts` with `consilium jobs list`. Without a gateway, repeat the import "
+            "after five minutes, and do not pass `--again`.",
         ),
         "bundle.bad_message": CatalogueEntry(
             "An HL7 v2 message is truncated or damaged, or part of a clinical document cannot be converted.",

@@ -226,7 +226,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "rpc.behind": _entry(
             "The node has not yet caught up with this client's last transaction, so its response would be "
-            "stale.",
+            "stale. A node that has joined from a snapshot may also still be fetching earlier events.",
             "Retry, or configure the client with the addresses of more nodes.",
         ),
         "rpc.busy": _entry(
@@ -292,7 +292,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "give the node's folder instead of its address.",
         ),
         "rpc.unauthorised": _entry(
-            "The method requires the node's bearer token. In strict mode, every call from another machine does.",
+            "The method requires the node's bearer token. In strict mode, every call from another machine does. With "
+            "`[rpc] require_token`, so do the metrics and the ledger queries that the portal listener does not offer.",
             "Send the token from the node's token file: `Authorization: Bearer TOKEN`.",
         ),
         "rpc.unknown_method": _entry(
@@ -321,6 +322,16 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The file does not match this version's portal page. It is from another version, or was "
             "modified.",
             "Do not open it. Save the page again with `consilium portal --save FILE`.",
+        ),
+    },
+    "Remote members": {
+        "remote.disagreement": _entry(
+            "The validators that a remote member asks gave different answers, or too few of them answered.",
+            "Retry. If the error stays, tell the validators' operators, and add a third validator to `listeners`.",
+        ),
+        "remote.unsupported": _entry(
+            "This needs a copy of the ledger, and the member is remote.",
+            "Ask a member that runs a node. A remote member handles claims, and cannot read or write charts.",
         ),
     },
     "Transactions": {
@@ -514,10 +525,12 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "receipt.untrusted": _entry(
             "The receipt starts from a trusted header that you did not specify, or starts from genesis "
-            "without passing through the header that you specified.",
+            "without passing through the header that you specified. A signed entry cannot be verified with a "
+            "trusted header at all.",
             "If an independent source confirms the receipt's starting header, pass its hash to "
             "`--trusted-header`. Do not trust the header only because the message names it. Otherwise, "
-            "request a receipt that starts from a header that you trust.",
+            "request a receipt that starts from a header that you trust. Verify a signed entry with the genesis "
+            "file alone.",
         ),
         "receipt.wrong_chain": _entry(
             "The receipt belongs to another network than the genesis file.",
@@ -930,7 +943,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "governance.already_validator": _entry(
             "The key is or was the key of a validator or candidate.",
-            "Propose another key. `consilium network show` lists the network's validators.",
+            "Propose another key. `consilium chain validators` lists the current validators.",
         ),
         "governance.bad_key": _entry(
             "The key is not a valid Ed25519 public key.",
@@ -1063,7 +1076,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "governance.not_validator": _entry(
             "The key does not belong to a validator.",
-            "Compare it with the validators that `consilium network show` lists.",
+            "Compare it with the validators that `consilium chain validators --long` lists.",
         ),
         "governance.other_block": _entry(
             "The candidate signed a block that is not of this chain.",
@@ -1223,7 +1236,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "credential.key_not_bound": _entry(
             "The licence is not bound to the key that signed.",
             "Sign with the personal key that the licence names. A session key is not accepted, because the "
-            "employer issues it.",
+            "employer issues it. If the gateway enrolled you, ask the operator for a personal key "
+            "(`consilium gateway staff wallet`), and then ask an issuer for a licence that names it.",
         ),
         "credential.not_the_issuer": _entry(
             "Only the issuer of a credential can revoke it.",
@@ -1767,7 +1781,9 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "patients.no_key": _entry(
             "The node has no tag key, which it needs to compare national identifiers.",
-            "Ask the members to generate one, and install it on this node: `consilium patients deal --help`.",
+            "If the members have chosen a default for sharing, a provider's gateway sets up the key once the other "
+            "providers' nodes run. Otherwise, generate it with the members, as "
+            "`consilium patients deal --help` explains.",
         ),
         "patients.no_share": _entry(
             "The institution has no share of the tag key.",
@@ -2173,14 +2189,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The mandate has already been withdrawn.",
             "Nothing to do.",
         ),
-        "remote.disagreement": _entry(
-            "The validators that a remote member asks gave different answers, or too few of them answered.",
-            "Retry. If the error stays, tell the validators' operators, and add a third validator to `listeners`.",
-        ),
-        "remote.unsupported": _entry(
-            "This needs a copy of the ledger, and the member is remote.",
-            "Ask a member that runs a node. A remote member handles claims, and cannot read or write charts.",
-        ),
         "replication.bad_factor": _entry(
             "With two custodians, either one could read alone, or the loss of one would lose the record.",
             "Propose a replication factor of 3 to 16, or 1 to turn replication off.",
@@ -2281,20 +2289,32 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask one of them, or one of their staff.",
         ),
         "treatment.not_yours": _entry(
-            "Only the institution and the patient can end a treatment relationship.",
+            "Only the institution and the patient can end a treatment relationship. From protocol version 10, the "
+            "institution that holds her account can too.",
             "Ask one of them.",
         ),
         "treatment.too_many": _entry(
             "The institution has reached the limit of treatment relationships with this patient.",
             "End a relationship that is no longer needed.",
         ),
+        "consent.reader_needed": _entry(
+            "An institution cannot permit everybody with a wallet that it manages for a patient.",
+            "Name each reader, or record her agreement with `consilium sharing agree`.",
+        ),
+        "treatment.unknown": _entry(
+            "No treatment relationship has this id.",
+            "Compare the id with the one in the relationship's event.",
+        ),
+    },
+    "Sharing between providers": {
         "sharing.bad_providers": _entry(
             "The list of providers is invalid.",
             "Name each member that treats patients once.",
         ),
         "sharing.not_a_provider": _entry(
             "This member is not a provider, so it cannot attest a treatment or take part in sharing.",
-            "Give it the roles `author` and `manager`, and add it with `consilium governance sharing`.",
+            "If it treats patients, the members can vote to give it the roles `author` and `manager`, and to list it "
+            "with `consilium governance sharing`. That proposal must name every provider.",
         ),
         "sharing.not_allowed": _entry(
             "The sender cannot record this choice about sharing.",
@@ -2326,16 +2346,20 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "This patient has no such link or possible match.",
             "Reload the list, because a colleague may have decided it.",
         ),
-        "consent.reader_needed": _entry(
-            "An institution cannot permit everybody with a wallet that it manages for a patient.",
-            "Name each reader, or record her agreement with `consilium sharing agree`.",
-        ),
-        "treatment.unknown": _entry(
-            "No treatment relationship has this id.",
-            "Compare the id with the one in the relationship's event.",
-        ),
     },
     "Writing": {
+        "records.cannot_contribute": _entry(
+            "Only the patient, a guardian or a delegate can add a patient-supplied record.",
+            "Sign as one of them. Institutions use `consilium records import`.",
+        ),
+        "uploads.too_much": _entry(
+            "The sender has reached the daily limit for uploads at this node.",
+            "Try again later.",
+        ),
+        "uploads.unavailable": _entry(
+            "This node accepts no uploads, because it is not an institution's validator.",
+            "Use the portal of a member institution.",
+        ),
         "writing.bad_period": _entry(
             "The order would end in the past, last longer than a year, or outlast its parent order.",
             "Choose an earlier end, or ask a treating institution to place the order.",
@@ -2410,6 +2434,20 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Too many correction requests are waiting for this institution's answer.",
             "Wait until it has answered some of them.",
         ),
+        "corrections.too_many": _entry(
+            "The record has reached its version limit.",
+            "Record it as a new entry.",
+        ),
+        "corrections.unrelated": _entry(
+            "A bundle was announced as corrections, but one of its records replaces no earlier record.",
+            "Write new records in a bundle of their own, or do not announce the bundle.",
+        ),
+        "corrections.unknown_record": _entry(
+            "No record has this id, or its bundle is not complete.",
+            "Compare the id with `consilium records list`.",
+        ),
+    },
+    "Notices and notifications": {
         "notifications.bad_address": _entry(
             "This is not a valid email address.",
             "Enter an address such as name@example.com.",
@@ -2419,12 +2457,13 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Wait, because the sender's gateway tries again. If it persists, ask the member to check its gateway.",
         ),
         "notices.undelivered": _entry(
-            "Another member has not taken a notice for 30 days. The gateway keeps trying.",
+            "Another member has not accepted a notice for 30 days. The gateway keeps trying.",
             "Tell the member by other means. If it has left the network, run `consilium jobs discard`.",
         ),
         "notices.unhandled": _entry(
-            "No job has taken another member's notice for 30 days.",
-            "Upgrade the gateway, or install the application for this kind. Otherwise ask the member what it meant.",
+            "No job has handled another member's notice for 30 days.",
+            "Upgrade the gateway, or install the application that handles this kind of notice. Otherwise ask the "
+            "member what it meant.",
         ),
         "notifications.bad_subscription": _entry(
             "The institution cannot use this browser's push subscription.",
@@ -2457,30 +2496,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "notifications.wrong_code": _entry(
             "The confirmation code is wrong.",
             "Enter the code from the most recent email.",
-        ),
-        "records.cannot_contribute": _entry(
-            "Only the patient, a guardian or a delegate can add a patient-supplied record.",
-            "Sign as one of them. Institutions use `consilium records import`.",
-        ),
-        "uploads.too_much": _entry(
-            "The sender has reached the daily limit for uploads at this node.",
-            "Try again later.",
-        ),
-        "uploads.unavailable": _entry(
-            "This node accepts no uploads, because it is not an institution's validator.",
-            "Use the portal of a member institution.",
-        ),
-        "corrections.too_many": _entry(
-            "The record has reached its version limit.",
-            "Record it as a new entry.",
-        ),
-        "corrections.unrelated": _entry(
-            "A bundle was announced as corrections, but one of its records replaces no earlier record.",
-            "Write new records in a bundle of their own, or do not announce the bundle.",
-        ),
-        "corrections.unknown_record": _entry(
-            "No record has this id, or its bundle is not complete.",
-            "Compare the id with `consilium records list`.",
         ),
     },
     "Reading": {
@@ -2786,8 +2801,11 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Name records, or a compartment through one of its epochs, or nothing for the whole patient.",
         ),
         "erasure.contestable": _entry(
-            "The patient may still contest this erasure.",
-            "Execute the erasure after the contest period in its verdict has ended.",
+            "The patient may still contest this erasure, or it would destroy a newer record or a file that another "
+            "record needs.",
+            "Execute the erasure after the contest period in its verdict has ended. If records were added after the "
+            "request, or protocol version 10 started after it, request the erasure again. Only the patient can erase a "
+            "file that another record needs.",
         ),
         "erasure.erased": _entry(
             "The data was erased. It cannot be read, added to or erased again.",
@@ -2812,8 +2830,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "erasure.not_restored": _entry(
             "A quorum recovery has lost an erasure. Nodes with its receipt enforce it, but the ledger lacks it.",
-            "Vote for shared rules 7 with `consilium governance switch`, after which nodes restore it. If the ledger "
-            "refuses the receipt, request the erasure again.",
+            "Vote for protocol version 7 or later with `consilium governance switch shared`, after which nodes restore "
+            "it. If the ledger refuses the receipt, request the erasure again.",
         ),
         "erasure.not_yours": _entry(
             "The sender may not order, contest or carry out this erasure.",

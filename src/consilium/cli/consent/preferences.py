@@ -40,7 +40,8 @@ async def set_(
         bool | None,
         option(
             "--opt-out/--opt-in",
-            "Opt out of the network's default access policy, and of research without a consent.",
+            "Opt out of the network's default access policy, and of research without a consent. This counts as a "
+            "refusal to share, which only --opt-in ends. --opt-in is not an agreement to share (`sharing agree`).",
             show_default="unchanged",
         ),
     ] = None,

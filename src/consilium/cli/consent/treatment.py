@@ -40,8 +40,10 @@ async def attest(
 ) -> Answer:
     """Attest that the node's institution is treating a patient, for up to 30 days.
 
-    The patient or a person from another institution co-signs as a witness. The network's policy then allows access
-    to records in the general category.
+    A gateway does this automatically once the members have chosen a default for sharing. The patient or a person from
+    another institution co-signs as a witness. From protocol version 10, only a provider can attest, and the witness's
+    institution must hold the account or be its custodian. The network's policy then allows access to her general
+    records, unless she has refused to share them. Under opt-in, she must also have agreed.
     """
     body = treatment.relationship(patient, until, practitioners)
     relationship_id = body.relationship.hex()
@@ -65,7 +67,10 @@ async def end(
         ),
     ],
 ) -> Answer:
-    """End a treatment relationship, as the institution or the patient."""
+    """End a treatment relationship, as the institution or the patient.
+
+    From protocol version 10, the institution that holds her account can end it too.
+    """
     commit = await treatment.end(session, relationship)
     return Answer(
         {"relationship": relationship.hex(), **committed(commit)},

@@ -64,7 +64,10 @@ async def add(
     other_wallets: OtherWallets = (),
     is_preview: Preview = False,
 ) -> Answer:
-    """Withhold records or a stay. Safety alerts miss them, but their author and emergency staff can read them."""
+    """Withhold records or a stay from other institutions.
+
+    Other institutions' safety alerts then miss these records. Their author and emergency staff can still read them.
+    """
     _require_one(records, stay)
     others = await _other_sessions(session, other_wallets, report) if stay else []
     if stay is None:

@@ -383,7 +383,8 @@ async def propose_sharing(
 ) -> Answer:
     """Propose the default for sharing and the list of providers, which counts as the institution's approval.
 
-    The list replaces the current one, so name every provider. The first vote needs it. This needs protocol version 10.
+    The list replaces the current one, so name every provider. You can omit --provider to keep the current list, but
+    not in the first proposal. The command needs protocol version 10.
     """
     if not providers:
         current_rule = await sharing.rule(session)

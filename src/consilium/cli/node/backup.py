@@ -269,7 +269,8 @@ def restore(
     """Restore an institution into an empty folder and an empty database.
 
     The command replays the journal, and lists what it could not restore. If the journal is incomplete, it suspends
-    clients and enrolment until you run `consilium database confirm`. Never start the node while the old one may run.
+    clients and enrolment until you run `consilium database confirm`, and new readings of home devices wait until you
+    run `consilium devices confirm`. Never start the node while the old one may run.
     """
     from consilium.node.backup.repository import Section
     from consilium.node.backup.restore import Restore

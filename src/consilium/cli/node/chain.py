@@ -258,7 +258,7 @@ def validators(
     ] = None,
     long: options.Long = False,
 ) -> Answer:
-    """List the validators, whose votes are missing, and how many more of them may fail."""
+    """List the validators, and show whose votes are missing and how many more failures the network can survive."""
     listing = _call(node, "chain.validators", height=height)
     tolerance = {} if height is not None else _call(node, "node.status").get("fault_tolerance", {})
     rows = [[one_line(entry["name"]), entry["key"], entry["institution"]] for entry in listing["validators"]]

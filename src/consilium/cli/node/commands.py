@@ -295,7 +295,10 @@ def status(
         str, argument("[DIR|URL]", "The node's folder or RPC address.", show_default="the current folder")
     ] = ".",
 ) -> None:
-    """Show a node's health and status. Exit status 1 means that it is unhealthy, and 3 that it does not respond."""
+    """Show a node's health and status. Exit status 1 means that it is unhealthy, and 3 that it does not respond.
+
+    "At risk" means that one more failure could halt the chain. The exit status is then 0, because the node still works.
+    """
     node_status = asyncio.run(_status(node))
 
     def show(console: Console) -> None:

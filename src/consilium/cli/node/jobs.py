@@ -64,7 +64,9 @@ def list_(node: options.NodeFolder) -> Answer:
 def items(
     node: options.NodeFolder,
     job: JobName = "",
-    after: Annotated[int, option("--after ID", "List only later items.", min=0, max=NUMBER_MAX)] = 0,
+    after: Annotated[
+        int, option("--after ID", "List only the items after this one.", min=0, max=NUMBER_MAX)
+    ] = 0,
 ) -> Answer:
     """List the oldest 200 items that have failed or are delayed. Their errors can contain patients' data."""
     from consilium.database.jobs import failed_items
@@ -115,7 +117,7 @@ def discard(
     number: Annotated[int, argument("ID", "The item, from `consilium jobs items`.", min=1, max=NUMBER_MAX)],
     node: options.NodeFolder,
 ) -> Answer:
-    """Give up an item, whose work is then never done. Jobs that protect patients refuse this."""
+    """Discard a failed item, so that its work is never done. Jobs that protect patients refuse this."""
     from consilium.database.jobs import failed_items
 
     with _transaction_of(node) as transaction:

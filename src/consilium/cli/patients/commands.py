@@ -246,7 +246,8 @@ def register(
     """Make a patient of the node's institution discoverable by a national identifier, such as `us-ssn:…`.
 
     The identifier is read from standard input or --file. It is never stored: the node keeps only a keyed hash that
-    several institutions must compute together.
+    several institutions must compute together. Only `consilium patients find` needs this registration. The providers'
+    gateways find each other's patients without it once the members have chosen a default for sharing.
     """
     national_identifier = _parse_national_identifier(
         _read_input(None, file, "National identifier (us-ssn:…)")

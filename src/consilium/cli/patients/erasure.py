@@ -125,9 +125,12 @@ async def request(
     """Order the erasure of records, a compartment, or all of a patient's data.
 
     A patient can order any erasure. An institution can order it for records that it authored, and a guardian for
-    general records. The patient has 30 days to contest either, a guardian's from protocol version 7.
+    general records. The patient has 30 days to contest an institution's request. From protocol version 7, she can
+    contest a guardian's request too.
+
     A record is erased with its results, files and originals, except for the parts that another record needs. In a
     terminal, the command lists them and asks first. Repeat a request to erase what an earlier one left.
+
     Data under a legal hold is kept, and the result shows the holder, basis and end date.
     Linked accounts keep their records, unless you erase everything and give --linked-wallet.
     Exit status 1 means that nothing is erased.

@@ -118,8 +118,9 @@ def link(
 ) -> None:
     """Link two accounts of the same patient, so that readers of one see the other and denials apply to both.
 
-    A patient with both wallets can do this alone. If institutions manage the wallets, two institutions must sign:
-    the first writes a file, and the second accepts it.
+    The providers' gateways link most accounts automatically once the members have chosen a default for sharing. Use
+    this command for the others. A patient with both wallets can do this alone. If institutions manage the wallets, two
+    institutions must sign: the first writes a file, and the second accepts it.
     """
     held_wallets = _open_wallets(node, own, kept, passphrase_file)
     account_ids = [held_wallet.wallet.identity for held_wallet in held_wallets] + (

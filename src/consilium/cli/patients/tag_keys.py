@@ -50,8 +50,9 @@ async def deal(
 ) -> Answer:
     """Create this institution's contribution (deal) to the shared key for patient discovery.
 
-    For the first key, every member creates a deal. To change a key's members, a threshold of the old members must
-    do so. All members then install the same deals. A deal is not secret.
+    If the members have chosen a default for sharing, `consilium apply` or the gateway sets up the first key
+    automatically. Otherwise, every member creates a deal for it. To change a key's members, a threshold of the old
+    members must do so. All members then install the same deals. A deal is not secret.
     """
     contribution = await patients.deal(
         session, [identity_id(member_id) for member_id in member], threshold, fresh=fresh

@@ -62,7 +62,7 @@ def move(
         bytes | None,
         option(
             "--account ID",
-            "Another account of the same person.",
+            "The right account, if the record is in the wrong chart.",
             parser=identity_id,
             show_default="unchanged",
         ),
@@ -77,8 +77,8 @@ def move(
     """Move a record to another sensitivity category or account, and list who had access to it.
 
     The node's institution records it again under a new id and erases the old record. With the patient's wallet,
-    erasure is immediate. Otherwise, the patient has 30 days to contest it and the old record stays readable; run
-    the command again after that. Exit status 1 means that the old record still exists.
+    erasure is immediate. Otherwise, the patient has 30 days to contest it, during which only she and the author can
+    read the old record. Run the command again after that. Exit status 1 means that the old record still exists.
     """
     if account is not None and account_wallet is not None:
         raise typer.BadParameter("give either --account or --account-wallet")

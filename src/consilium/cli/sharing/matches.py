@@ -82,7 +82,10 @@ def review(
     ] = None,
     by: By = "",
 ) -> Answer:
-    """Decide a doubtful pair. The gateway then links the accounts, or keeps them apart from now on."""
+    """Decide whether two accounts are one person's, with --same or --different.
+
+    The gateway then links the accounts, or keeps them apart from now on.
+    """
     from consilium.database.exchange import matches
 
     if is_same_person is None:

@@ -343,8 +343,9 @@ class GatewaySection(Section, frozen=True):
     recorder_process: Annotated[
         bool,
         Meta(
-            description="Record accepted writes in a process of their own, so that they do not delay reads. It lets "
-            "routine results of a feed wait up to three seconds to share a block. false: save that process's memory."
+            description="Record accepted writes in a process of their own, so that they do not delay reads. That "
+            "process lets a feed's routine results wait up to three seconds to share a block. Set it to false to save "
+            "the process's memory."
         ),
     ] = True
     mllp_host: Annotated[

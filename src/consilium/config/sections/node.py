@@ -65,7 +65,7 @@ class NodeSection(Section, frozen=True):
         ),
     ] = []
     listeners_ca_file: Annotated[
-        str, Meta(description="The PEM certificates that verify those listeners. Empty: the public ones.")
+        str, Meta(description="The PEM certificates that verify those listeners. Empty: the public CAs.")
     ] = ""
     erasure_check_s: Annotated[
         int,

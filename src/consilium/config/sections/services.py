@@ -21,7 +21,7 @@ _RELAY: Final = re.compile(
 
 
 class CustodianSection(Section, frozen=True):
-    """The institution's wallet, with which the node holds key shares and releases records. Empty: it holds none."""
+    """The institution's wallet, without which the node neither holds key shares nor releases records."""
 
     wallet_file: Annotated[str, Meta(max_length=1_024, description="The institution's wallet.")] = ""
     passphrase_file: Annotated[
@@ -86,7 +86,7 @@ class CustodianSection(Section, frozen=True):
 
 
 class PatientsSection(Section, frozen=True):
-    """Patient discovery by national identifier (docs/adr/0050)."""
+    """Patient discovery by national identifier, as in `consilium patients find` (docs/adr/0050)."""
 
     institutions: Annotated[
         list[Host],
