@@ -14,6 +14,7 @@ from consilium.applications.prescription.client.queries import SlipStatus
 from consilium.applications.prescription.errors import PRESCRIBER_SUSPENDED, PRESCRIBER_UNCONFIRMED
 from consilium.client import (
     BEFORE_ALL,
+    CertifiedState,
     Cursor,
     Session,
     events_of,
@@ -41,7 +42,9 @@ async def check(session: Session, status: SlipStatus) -> Suspension | None:
         return None
     changes = await _status_changes(session, text.doctor)
     if not changes:
-        doctor = await status.known.judge(lambda state: identity.IDENTITIES.get(state, text.doctor))
+        # The cached status may be seconds old, which is safe only if the node would have listed a newer change.
+        certified_state = CertifiedState(session.rpc) if changes is None else status.known
+        doctor = await certified_state.judge(lambda state: identity.IDENTITIES.get(state, text.doctor))
         return None if doctor is None or doctor.status == "active" else "time-unknown"
     first_change_ms, _ = changes[0]
     if status.state.acted_ms < first_change_ms:
@@ -80,17 +83,17 @@ async def require_none(session: Session, status: SlipStatus, *, allows_unknown: 
         strict.note(WARNINGS[suspension])
 
 
-async def _status_changes(session: Session, doctor: bytes) -> list[tuple[int, str]]:
+async def _status_changes(session: Session, doctor: bytes) -> list[tuple[int, str]] | None:
     """Return the times of a doctor's status changes, each with the new status.
 
-    A node that started from a snapshot may lack them. A remote member, or a caller without the node's token, gets none.
+    A node that started from a snapshot may lack them. A remote member, or a caller without the node's token, gets None.
     """
     try:
         changes = [change async for change in events_of(session.rpc, [identity.STATUS_CHANGED.name], doctor)]
     except Refused as refusal:
         if refusal.code != "portal.unauthorised":
             raise
-        return []
+        return None
     return [
         (
             change.event.time_ms,
