@@ -362,8 +362,7 @@ async def claim(
         await dry_run(session, status.known, [claim_operation], time_ms)
         status = await show(session, status, others=others)
         _require_fillable(status, time_ms)
-        await _require_not_erased(session, _require_text(status))
-        await suspensions.require_none(session, status, allows_unknown=True)
+        await _require_patient_and_prescriber(session, status, allows_unknown=True)
         return await submit_operations(session, status, [claim_operation], other_nodes=others, keep=keep)
     status = await look(session, slip.view)
     claim_operation = operation("prescription.claim", slip.claim.body)
@@ -372,8 +371,7 @@ async def claim(
     try:
         status = await show(session, status, others=others)
         _require_fillable(status, time_ms)
-        await _require_not_erased(session, _require_text(status))
-        await suspensions.require_none(session, status, allows_unknown=True)
+        await _require_patient_and_prescriber(session, status, allows_unknown=True)
     except Refused:
         await release(session, status)
         raise
@@ -432,8 +430,7 @@ async def fill(
             )
         raise
     status = await show(session, status, others=others)
-    await _require_not_erased(session, _require_text(status))
-    await suspensions.require_none(session, status, allows_unknown=issuer_confirmed)
+    await _require_patient_and_prescriber(session, status, allows_unknown=issuer_confirmed)
     if is_reported:
         note, encrypted_note = await read_note(session, status, contract.REPORT_LETTER, others), None
         quantity = note.entries[-1].amount
@@ -489,8 +486,7 @@ async def report(
     await dry_run(session, status.known, [trial_operation], time_ms)
     status = await show(session, status, others=others)
     note, _ = _checked_dispensing(session, status, dispenses, amount, time_ms, tables)
-    await _require_not_erased(session, _require_text(status))
-    await suspensions.require_none(session, status, allows_unknown=True)
+    await _require_patient_and_prescriber(session, status, allows_unknown=True)
     encrypted_note = _encrypt_note(status, note)
     report_operation = operation(
         "prescription.report", contract.Report(*status.names(), letter_digest(encrypted_note))
@@ -699,6 +695,14 @@ def _require_text(status: SlipStatus) -> Text:
 async def _require_not_erased(session: Session, prescription_text: Text) -> None:
     if (patient := document.account_of(prescription_text.prescription.patient)) is not None:
         await require_not_erased(session, patient)
+
+
+async def _require_patient_and_prescriber(
+    session: Session, status: SlipStatus, *, allows_unknown: bool
+) -> None:
+    """Check that the patient has not erased her data, and that the prescriber was not suspended at the issue."""
+    await _require_not_erased(session, _require_text(status))
+    await suspensions.require_none(session, status, allows_unknown=allows_unknown)
 
 
 def _require_fillable(status: SlipStatus, time_ms: int) -> None:

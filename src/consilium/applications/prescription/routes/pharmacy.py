@@ -188,7 +188,9 @@ async def dispense(context: Context, request: Request) -> Response:
                 [new_dispense.id for new_dispense in dispenses],
                 account,
             )
-        return await _respond(context, dispensing_point, status, account)
+        return await _respond(
+            context, dispensing_point, status, account, is_suspension_checked=recorded_resources is None
+        )
 
 
 @asynccontextmanager
@@ -208,13 +210,16 @@ async def _respond(
     dispensing_point: DispensingPoint,
     status: SlipStatus,
     known_account: bytes | None = None,
+    *,
+    is_suspension_checked: bool = False,
 ) -> Response:
     status = await dispensing_point.with_text(status)
     # Saving a dispensed prescription deletes its order, so the order is read first.
     own_order = await PharmacyOrders.at(context.session, context.database).own_order(status)
     if stop := (await stop_checks.check(context.desk, status)).stop or (own_order and own_order.stop):
         strict.note(stop.warning)
-    await suspensions.warn(context.session, status)
+    if not is_suspension_checked:
+        await suspensions.warn(context.session, status)
     if known_account is None and status.text is not None and not account_of(status.text.prescription.patient):
         known_account = await _patient_account(context, status.text)
     _, summary = await dispensing_point.save(status, account=known_account)

@@ -23,7 +23,7 @@ from consilium import sdk
 from consilium.applications.prescription import client, privacy
 from consilium.applications.prescription.formats import display, orders
 from consilium.applications.prescription.model import checks, slip as slips
-from consilium.applications.prescription.model.document import Text, with_account
+from consilium.applications.prescription.model.document import Text, sign_text, with_account
 from consilium.applications.prescription.routes import cancellations
 from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
 from consilium.client.operations.identity import sessions
@@ -231,6 +231,27 @@ async def test_both_gateways_enforce_a_prescribers_suspension(
     confirmed["parameter"].append({"name": "issuer-confirmed", "valueBoolean": True})
     reply = await town.counter.post(DISPENSE, confirmed)
     assert (reply.status, "prescription.prescriber_suspended" in reply.text) == (409, True), reply.text
+
+    # The pharmacy cannot find the issue of a postdated prescription that has moved, so it dispenses with a warning.
+    request = json.dumps(order(town.ada, town.session.clock_ms)).encode()
+    ((prescription, limits, _),) = await orders.parse_orders(town.session, request, "", None, None)
+    slip = slips.Slip(os.urandom(16))
+    postdated_text = sign_text(
+        doctor,
+        town.session.chain_id,
+        key=slip.signing.public,
+        clinic=town.session.identity,
+        prescription=prescription,
+        limits=limits,
+        signed_ms=town.session.clock_ms + DAY_MS // 2,
+    )
+    status = await client.issue_signed(town.session, slip, postdated_text)
+    await client.resume(town.session, await client.hold(town.session, status))
+    await town.cluster.wait_level()
+    confirmed = parameters(token=slip.code)
+    confirmed["parameter"].append({"name": "issuer-confirmed", "valueBoolean": True})
+    reply = await town.counter.post(DISPENSE, confirmed)
+    assert (reply.status, "has been suspended or has left" in reply.text) == (200, True), reply.text
 
 
 async def test_a_changed_order_cancels_its_earlier_draft(town: Any) -> None:
