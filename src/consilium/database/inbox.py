@@ -501,7 +501,7 @@ def erase_copies(
     """Remove the content of erased records from a patient's items.
 
     A move erases the misfiled record, and its readers must still learn of that. The gateway therefore decides whether
-    such a part is deleted or shown as withdrawn.
+    such a part is deleted or shown as withdrawn. A part that names no record is always deleted.
     """
     for item in of_patient(transaction, patient):
         parts = tuple(
@@ -512,7 +512,7 @@ def erase_copies(
                 is_critical=part.is_critical,
                 is_unclear=part.is_unclear,
                 is_sensitive=part.is_sensitive,
-                change="withdrawn" if part.change == "withdrawn" else "erased",
+                change="withdrawn" if part.change == "withdrawn" and part.record else "erased",
             )
             if any(map(is_erased, filter(None, (part.record, part.title_record))))
             else replace(part, previous=None)

@@ -60,6 +60,8 @@ RETRY_S_MAX: Final = 30.0
 UNANSWERED_REPEAT_MS: Final = 3_600_000
 OPEN_REPEAT_MS: Final = DAY_MS
 """How often a party repeats its notice, because the other may have restored a backup."""
+ENDING_REPEATED_MS: Final = 7 * DAY_MS
+"""How long a party repeats the notice of an ending that the other may not read, and so cannot find after a restore."""
 CATCH_UP_MS: Final = 60_000
 """The least time between two notices that bring a restored party up to date."""
 KEPT_MS: Final = 400 * DAY_MS
@@ -428,12 +430,14 @@ class Refresher:
             access.propose(transaction, stored, referral.needs, now_ms)
             effects.apply(transaction, referral, stored, self._session.identity, now_ms)
             repeat_ms = _repeat_ms(referral)
-            if not look.is_peer_blocked:
-                referral = _with_ending_told(transaction, referral, stored, look.shareable, now_ms)
+            if ending := _unread_ending(look):
+                referral = _with_ending_told(transaction, referral, stored, ending, now_ms)
             referral = _notified(transaction, referral, look.shareable, repeat_ms, now_ms)
             # A request that could not be read or attested is tried again at growing intervals.
             retry_ms = min(max(now_ms - referral.changed_ms, RETRY_MS), repeat_ms)
             wait_ms = repeat_ms if progress else retry_ms
+            if ending and now_ms < ending.time_ms + ENDING_REPEATED_MS:
+                wait_ms = min(wait_ms, OPEN_REPEAT_MS)
             if look.is_attestation_pending:
                 wait_ms = min(retry_ms, ATTESTATION_RETRY_MS_MAX)
             referrals.save(transaction, referral, now_ms + wait_ms)
@@ -468,28 +472,28 @@ def _repeat_ms(referral: Referral) -> int:
     return OPEN_REPEAT_MS if state in OPEN_STATES or referral.needs else KEPT_MS
 
 
-def _with_ending_told(
-    transaction: DatabaseTransaction,
-    referral: Referral,
-    stored: Referral,
-    shareable: tuple[bytes, ...],
-    now_ms: int,
-) -> Referral:
-    """Tell the other party that this one has cancelled or declined, if it may not read the record that says so.
-
-    The notice names only the request, which that party already knows.
-    """
-    earlier, progress = stored.progress, referral.progress
+def _unread_ending(look: _ReferralSnapshot) -> Version | None:
+    """Return the record with which this party has ended a referral, if the other may learn of it but not read it."""
+    referral, progress = look.referral, look.referral.progress
     state = "cancelled" if referral.role == "sender" else "declined"
     if progress is None or progress.state != state or (referral.role == "sender" and not referral.shared):
-        return referral
+        return None
     endings = [step.version for step in progress.steps if step.name == state]
-    if not endings or (ending := endings[-1]).record in shareable:
-        return referral
-    # The patient may have revoked her consent after the usual notice, but before the other party read the record.
-    is_news = earlier is None or earlier.state != state or ending.record in referral.shared
+    if look.is_peer_blocked or not endings or (ending := endings[-1]).record in look.shareable:
+        return None
     # A general referral must not reveal that a sensitive record exists.
-    if not is_news or (ending.is_sensitive and not progress.request.is_sensitive):
+    return None if ending.is_sensitive and not progress.request.is_sensitive else ending
+
+
+def _with_ending_told(
+    transaction: DatabaseTransaction, referral: Referral, stored: Referral, ending: Version, now_ms: int
+) -> Referral:
+    """Tell the other party of an ending that it may not read. The notice names only the request, which it knows."""
+    earlier, progress = stored.progress, referral.progress
+    has_just_ended = earlier is None or progress is None or earlier.state != progress.state
+    # The patient may have revoked her consent after the usual notice, but before the other party read the record.
+    is_news = has_just_ended or ending.record in referral.shared
+    if not is_news and now_ms >= ending.time_ms + ENDING_REPEATED_MS:
         return referral
     member_notices.send(
         transaction, replace(referral.notice, kind=referrals.ENDING_KINDS[referral.role]), now_ms
