@@ -72,11 +72,16 @@ class Notice:
 
 @dataclass
 class Inboxes:
-    """The followings by hospital and patient, the notices by marker, and each item's acknowledged version."""
+    """The followings by hospital and patient, the notices by marker, and each item's acknowledged version.
+
+    Attributes:
+        readers: Everybody who has seen a notice in their inbox, such as the prescriber who attends a stay.
+    """
 
     followings: dict[tuple[str, str], Following] = field(default_factory=lambda: defaultdict(Following))
     notices: dict[str, Notice] = field(default_factory=dict)
     acknowledged_versions: dict[str, int] = field(default_factory=dict)
+    readers: set[str] = field(default_factory=set)
 
 
 def other_followings(world: World, hospital: str, patient: str) -> list[Following]:
@@ -154,6 +159,7 @@ async def list_items(world: World, clinician: str, state: str = "open") -> list[
         for notice in notices_in(world, view):
             item_ids = notice.item_ids[hospital, owner, view["kind"].removeprefix("corrected-")]
             item_ids.add(view["id"])
+            inboxes.readers.add(clinician)
             part_count = sum(notice.item.marker in markers_in(part) for part in view["parts"])
             if len(item_ids) > 1 or part_count > 1:
                 raise Violation(NOTIFIED_ONCE, f"{clinician} was notified twice of {describe(notice.item)}")
@@ -198,7 +204,8 @@ async def check_inboxes(world: World) -> None:
 
 async def _first_problem(world: World) -> str:
     views_by_clinician: dict[str, list[View]] = {}
-    for name in working_clinicians(world):
+    clinicians, readers = working_clinicians(world), world.state(Inboxes).readers
+    for name in [name for name in world.model.staff if name in clinicians or name in readers]:
         views = views_by_clinician[name] = await list_items(world, name)
         counts = (await world.http(name).get("/staff/inbox/counts")).accepted().json
         if not counts["has_more"] and counts["open"] != len(views):
@@ -220,7 +227,8 @@ def _problems(world: World, notice: Notice, views_by_clinician: dict[str, list[V
     owed_names = [name for name in views_by_clinician if model.owes(name, item)]
     reached_hospitals = {hospital for hospital, _, kind in notice.item_ids if kind in ("result", "referral")}
     for hospital in sorted(reached_hospitals - notice.closed_hospitals):
-        names = working_clinicians(world, hospital)  # Its owner may be somebody whose block is uncertain.
+        # Its owner may be somebody whose block is uncertain.
+        names = [name for name in views_by_clinician if world.person(name).institution == hospital]
         if set(names).intersection(owed_names) and not any(views_by_clinician[name] for name in names):
             yield f"{hospital} has lost the unacknowledged item for"
     if not notice.is_pending or notice.closed_hospitals or model.now_ms() - notice.sent_ms >= NEWS_MS_MAX:
