@@ -29,11 +29,12 @@ MERGED_ONLY = {
         /staff/desk/visit/appointments /fhir/Patient/{patient}/$health-cards-issue
         /apps/vaccination/patients/{patient}/cards /apps/vaccination/patients/{patient}/cards/file
         /apps/vaccination/patients/{patient}/doses /apps/prescription/refills /staff/sharing/{patient}/letters
+        /apps/audit/accesses
     """,
 }
 ONE_ACCOUNT = {
     "Each account has its own consents and its own access log.": """
-        /fhir/AuditEvent /fhir/AuditEvent/$proof /fhir/Consent /apps/audit/accesses
+        /fhir/AuditEvent /fhir/AuditEvent/$proof /fhir/Consent
     """,
     "The answer describes the registration, and contains no clinical record.": """
         /staff/merges/{patient}/{other} /apps/recovery/details /apps/audit/patient-names

@@ -60,9 +60,13 @@ def search(
     limits: Thresholds,
     rows_max: int,
     person: Person | None = None,
-    patient: bytes | None = None,
+    accounts: Collection[bytes] = (),
 ) -> Matches:
-    """Return at most `rows_max` accesses of a period, and as many of the flags to which the matches contribute."""
+    """Return at most `rows_max` accesses of a period, and as many of the flags to which the matches contribute.
+
+    `accounts` limits the search to one patient's accounts.
+    """
+    patient_refs = [database.patient_ref(account) for account in accounts]
     with database.read() as transaction:
         own_accesses, late_reports = map(ACCESSES.select().where, _period_conditions(period))
         day_filters, readers = [], [ALL_READERS]
@@ -72,8 +76,8 @@ def search(
             # The cast makes SQLite use the index of the few reports instead of that of all the readers' accesses.
             late_reports = late_reports.where(sa.cast(ACCESSES.c.reader, sa.LargeBinary).in_(readers))
             day_filters.append(DAYS.c.reader.in_(readers))
-        if patient is not None:
-            is_patient = ACCESSES.c.patient == database.patient_ref(patient)
+        if patient_refs:
+            is_patient = ACCESSES.c.patient.in_(patient_refs)
             own_accesses, late_reports = own_accesses.where(is_patient), late_reports.where(is_patient)
         rows: list[sa.Row[Any]] = []
         for query in (own_accesses, late_reports):
@@ -81,13 +85,13 @@ def search(
             rows += transaction.execute(newest_first.limit(rows_max - len(rows))).all()
         total = _count(transaction, late_reports) + (
             _stored_total(transaction, readers, period)
-            if patient is None
+            if not patient_refs
             else _count(transaction, own_accesses)
         )
         flags, flags_total = [], 0
         for rule, count in _COUNTS.items():
             query = DAYS.select().where(
-                _is_flagged(rule, limits), _is_in_search(database, rule, period, patient), *day_filters
+                _is_flagged(rule, limits), _is_in_search(rule, period, patient_refs), *day_filters
             )
             first_days = query.order_by(DAYS.c.day_ms.desc(), count.desc(), DAYS.c.reader).limit(rows_max)
             flags += [_flag(transaction, rule, day) for day in transaction.execute(first_days).all()]
@@ -181,18 +185,16 @@ def _is_flagged(rule: Rule, limits: Thresholds) -> sa.ColumnElement[bool]:
     return _COUNTS[rule] >= (limits.denials_min if rule == "denials" else 1)
 
 
-def _is_in_search(
-    database: Database, rule: Rule, period: range, patient: bytes | None
-) -> sa.ColumnElement[bool]:
+def _is_in_search(rule: Rule, period: range, patient_refs: Collection[bytes]) -> sa.ColumnElement[bool]:
     """Match the days on which an access of the period, and to the patient if one is given, counts for a rule."""
     utc_days, first_slot = whole_utc_days(period), DAYS.c.day_ms // SLOT_MS
     is_in_period = DAYS.c.day_ms.between(utc_days.start, utc_days[-1])
     conditions = [ACCESSES.c.kind.in_(KINDS_BY_RULE[rule]), _is_within(ACCESSES.c.slot, period)]
-    if patient is not None:
+    if patient_refs:
         patient_days = sa.select(
             ACCESSES.c.reader, ACCESSES.c.slot // (DAY_MS // SLOT_MS) * sa.literal(DAY_MS, sa.BigInteger)
         )
-        patient_days = patient_days.where(ACCESSES.c.patient == database.patient_ref(patient), *conditions)
+        patient_days = patient_days.where(ACCESSES.c.patient.in_(patient_refs), *conditions)
         return sa.tuple_(DAYS.c.reader, DAYS.c.day_ms).in_(patient_days)
     is_same_day = ACCESSES.c.slot.between(first_slot, first_slot + (DAY_MS // SLOT_MS - 1))
     has_access = sa.exists().where(ACCESSES.c.reader == DAYS.c.reader, is_same_day, *conditions)

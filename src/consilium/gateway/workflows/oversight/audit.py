@@ -21,6 +21,7 @@ from consilium.config.sections.values import time_zone_of
 from consilium.contracts.access import accounting, emergency
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.registry import operation
+from consilium.database.people import People
 from consilium.gateway.protocols.applications.context import RouteContext
 from consilium.gateway.shared.core import request_facts
 from consilium.gateway.workflows.oversight import (
@@ -126,8 +127,9 @@ async def search_accesses(context: Context, request: Request) -> dict[str, Any]:
         matches = Matches(found[:ROWS_MAX], len(found), [], 0)
         gaps = ["erased"] if is_complete else ["ledger", "erased"]
     else:
+        accounts = await _merged_accounts(context, patient) if patient else ()
         matches = await database.query(
-            access_search.search, database, period, context.settings, ROWS_MAX, person, patient
+            access_search.search, database, period, context.settings, ROWS_MAX, person, accounts
         )
     return {
         "first_day": first_day,
@@ -364,6 +366,14 @@ async def _patient(context: Context, search_text: str) -> bytes | None:
         raise RouteError(Refused("gateway.bad_request", message), 422, field="patient")
     request_facts.report_read([account])  # The logs show whom the auditor has searched for.
     return account
+
+
+async def _merged_accounts(context: Context, account: bytes) -> Sequence[bytes]:
+    """Return an account and those that staff have merged with it, which the portal shows as one patient."""
+    graph = await People(context.session, context.database).stored_graph([account])
+    accounts = (account, *graph.person(account).other_merged)
+    request_facts.report_read(accounts)
+    return accounts
 
 
 async def index_accesses(context: JobContext) -> None:

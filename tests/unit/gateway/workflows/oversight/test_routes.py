@@ -24,6 +24,7 @@ from consilium.client.operations.records import records
 from consilium.client.rpc import Cursor
 from consilium.contracts.kernel import settings
 from consilium.contracts.network.ballot import ChangeSettings
+from consilium.database import staff_merges
 from consilium.formats import dates
 from consilium.gateway.shared.core import request_facts
 from consilium.gateway.shared.gate.gate import Gate
@@ -257,6 +258,27 @@ async def test_an_opening_is_one_row_whose_export_proves_each_decision_also_afte
             manifest = audit_export.verify(Folder(tmp_path), care.harness.genesis)
             assert (manifest.entries, manifest.period_entries) == (3, 3)
             database.erase(patient, [access_tables.SCHEMA])
+
+
+async def test_a_search_by_patient_includes_a_merged_registration_until_the_merge_is_undone(database):
+    async with network() as care:
+        context, survivor = context_of(care, database), os.urandom(16)
+        context.account, context.settings = mock.AsyncMock(return_value=survivor), Thresholds(denials_min=1)
+        await denied_request(care)
+
+        async def search():
+            request = Request("GET", parameters=audit.Filter(patient=survivor.hex()))
+            found = await audit.search_accesses(context, request)
+            return [row.patient for row in found["accesses"]], found["total"], found["flags_total"]
+
+        assert await search() == ([], 0, 0)
+        decision = staff_merges.Decision("Noor", 1, "The desk has checked.")
+        with database.write() as transaction:
+            merge = staff_merges.merge_accounts(transaction, survivor, care.petra.identity, decision)
+        assert await search() == ([care.petra.identity.hex()], 1, 1)
+        with database.write() as transaction:
+            staff_merges.undo(transaction, merge, decision)
+        assert await search() == ([], 0, 0)
 
 
 async def test_a_search_and_its_export_count_days_in_the_auditors_zone(database):
