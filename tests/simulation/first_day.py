@@ -580,8 +580,62 @@ async def refer_to_south(region, patient):
         "subject": {"reference": f"Patient/{region.account(NORTH, patient).hex()}"},
         "performer": [{"reference": f"Organization/{region.member(SOUTH).session.identity.hex()}"}],
     }
-    (await region.world.http(f"{NORTH}-doctor").post("/fhir/ServiceRequest", request)).accepted()
+    response = (await region.world.http(f"{NORTH}-doctor").post("/fhir/ServiceRequest", request)).accepted()
     await region.wait()
+    return response.json
+
+
+async def the_end_of_a_referral_reaches_the_inbox_although_it_ends_the_treatment(region):
+    solveig, liv = Patient("Solveig", "Aakre", "19550211"), Patient("Liv", "Brekkestad", "19570823")
+    for patient in (solveig, liv):
+        await region.admit(patient, North="Penicillin")
+        await region.choose(NORTH, patient, "agreed")
+        await region.send(NORTH, patient, "A03")
+    await region.wait()
+    await region.pass_days(35)  # From now on, only the referral lets North read South's records.
+
+    async def referred(patient):
+        assert not await region.is_treated(patient, by=NORTH, at=NORTH)
+        request = await refer_to_south(region, patient)
+        await region.wait()
+        assert await region.is_treated(patient, by=SOUTH, at=NORTH)
+        return request
+
+    async def items_of(patient, hospital):
+        for _ in range(3):
+            await region.wait()
+        account = region.account(NORTH, patient).hex()
+        return [
+            item
+            for item in json.loads(await region.inbox(hospital))["items"]
+            if item["patient"]["id"] == account
+        ]
+
+    sender, recipient = (region.world.http(f"{hospital}-doctor") for hospital in (NORTH, SOUTH))
+    request = await referred(solveig)
+    (await sender.put(f"/fhir/ServiceRequest/{request['id']}", request | {"status": "revoked"})).accepted()
+    (item,) = await items_of(solveig, SOUTH)
+    assert not await region.is_treated(solveig, by=SOUTH, at=NORTH)
+    assert (item["kind"], item["parts"][0]["change"], item["link"]) == ("referral", "withdrawn", "")
+    assert "Aakre" in item["patient"]["name"] and "Cardiology" not in json.dumps(item), item
+    (
+        await recipient.post(f"/staff/inbox/{item['id']}/acknowledgement", {"version": item["version"]})
+    ).accepted()
+    assert await items_of(solveig, SOUTH) == []
+
+    request = await referred(liv)
+    refusal = {
+        "resourceType": "Task",
+        "status": "rejected",
+        "statusReason": {"text": "Refer to nephrology"},
+        "intent": "order",
+        "focus": {"reference": f"ServiceRequest/{request['id']}"},
+        "for": request["subject"],
+    }
+    (await recipient.post("/fhir/Task", refusal)).accepted()
+    items = await items_of(liv, NORTH)
+    assert {item["parts"][0]["value"] for item in items} == {"Refer to nephrology"}, items
+    assert not await region.is_treated(liv, by=SOUTH, at=NORTH)
 
 
 async def a_referral_waits_until_its_senders_treatment_is_attested(region):
@@ -916,6 +970,7 @@ SCENARIOS = {
         an_emergency_doctor_gets_all_accounts_of_a_patient_who_was_never_asked,
         an_emergency_keeps_doubtful_matches_apart_and_obeys_her_preferences,
         a_referral_waits_until_its_senders_treatment_is_attested,
+        the_end_of_a_referral_reaches_the_inbox_although_it_ends_the_treatment,
         an_old_referral_proceeds_minutes_after_a_failed_attestation,
         a_family_doctors_inbox_names_the_patient_of_other_hospitals_results,
         a_family_doctors_registration_keeps_his_access_beyond_thirty_days,

@@ -321,6 +321,55 @@ async def a_revoked_consent_does_not_hide_that_an_order_has_ended(region):
     )
 
 
+async def an_ending_stays_in_the_inbox_if_the_consent_is_revoked_afterwards(region):
+    async def items_after_revocation(reader, end_order):
+        patient = await region.patient({"North", "South"} - {reader})
+        session = region.world.session(patient)
+        consent_id, _ = await sdk.consent.grant(
+            session, region.world.identity(reader), ["TREAT"], not_after_ms=sdk.consent.FOREVER
+        )
+        order = await region.order(patient)
+        await region.come_to_rest()
+        await end_order(patient, order)
+        await region.come_to_rest()
+        await sdk.consent.revoke(session, consent_id)
+        await region.come_to_rest()
+
+        async def items():
+            listed = (await region.doctor(reader).get("/staff/inbox?limit=100")).accepted().json["items"]
+            return [item for item in listed if item["patient"]["id"] == region.id(patient)]
+
+        unblocked_items = await items()
+        assert "Haemolysed" not in json.dumps(unblocked_items), unblocked_items
+        await region.consent(patient, f"{reader}-prescriber", "deny")
+        await region.come_to_rest()
+        assert await items() == []
+        return [(item["kind"], item["parts"][0]["title"]) for item in unblocked_items]
+
+    async def cancel(_patient, order):
+        request = (await region.doctor("South").get(f"/fhir/{order['reference']}")).accepted().json
+        (
+            await region.doctor("South").put(f"/fhir/{order['reference']}", request | {"status": "revoked"})
+        ).accepted()
+
+    async def decline(patient, order):
+        refusal = {
+            "status": "rejected",
+            "statusReason": {"text": "Haemolysed"},
+            "intent": "order",
+            "focus": order,
+        }
+        task = {"resourceType": "Task", "for": {"reference": f"Patient/{region.id(patient)}"}} | refusal
+        (await region.doctor("North").post("/fhir/Task", task)).accepted()
+
+    async def cancel_the_test(patient, _order):
+        await region.report(patient, patient, "X", "NTE|1||Haemolysed")
+
+    assert await items_after_revocation("North", cancel) == [("order", "ServiceRequest")]
+    assert await items_after_revocation("South", decline) == [("declined", "Electrolytes")]
+    assert await items_after_revocation("South", cancel_the_test) == [("cancelled", "DiagnosticReport")]
+
+
 async def a_tasks_output_is_the_reply(region):
     attachment = {
         "contentType": "text/plain",
@@ -448,6 +497,7 @@ SCENARIOS = (
     a_partial_cancellation_does_not_decline_the_order,
     a_cancelled_further_test_does_not_decline_the_order,
     a_revoked_consent_does_not_hide_that_an_order_has_ended,
+    an_ending_stays_in_the_inbox_if_the_consent_is_revoked_afterwards,
     a_tasks_output_is_the_reply,
     an_order_among_many_records_is_sent,
 )

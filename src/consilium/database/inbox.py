@@ -143,6 +143,17 @@ class Part(msgspec.Struct, frozen=True):
         """Whether the result is critical or could be, so that a person must acknowledge it."""
         return self.is_critical or self.is_unclear
 
+    def without_content(self) -> Part:
+        """Return a part that names only the record's type and time. The record's erasure erases it too."""
+        return Part(
+            self.resource_type,
+            resource_type=self.resource_type,
+            time_ms=self.time_ms,
+            is_sensitive=self.is_sensitive,
+            change=self.change,
+            title_record=self.record,
+        )
+
 
 class Acknowledgement(msgspec.Struct, frozen=True):
     """Who closed an item, and when. `person` is empty if the software closed it."""

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import compress
 from typing import Final
+
+from msgspec.structs import replace
 
 from consilium.appkit.policy.operations import OperationClass
 from consilium.client.linking.blocks import Extent
@@ -48,6 +50,30 @@ def hides_serious_result(item: Item, visible_parts: Sequence[Part]) -> bool:
     )
 
 
+def _with_fallback(item: Item, part: Part) -> tuple[Part, ...]:
+    """Return a part, followed by what a reader who may no longer read its record sees instead.
+
+    Only the end of a referral or an order has such a fallback, because it often ends the reader's access too, and
+    nothing else would remind anybody of it. The fallback has no content from the other institution's record.
+    """
+    if not (part.record and part.title and item.is_responsible):
+        return (part,)
+    if item.kind == "declined" and part.title_record:
+        return part, replace(
+            part, record=part.title_record, title_record=b"", resource_type="ServiceRequest", value=""
+        )
+    is_withdrawal = item.kind in ("referral", "order") and part.change == "withdrawn"
+    # A general order must not reveal that a sensitive record exists.
+    if is_withdrawal or (item.kind == "cancelled" and not part.is_sensitive):
+        return part, part.without_content()
+    return (part,)
+
+
+def _visible_forms(item: Item, allowed: set[Part]) -> Iterator[Part]:
+    for part in item.parts:
+        yield from [form for form in _with_fallback(item, part) if form in allowed][:1]
+
+
 class Visibility:
     """Filters items. `institution` is the institution's session."""
 
@@ -69,10 +95,11 @@ class Visibility:
         parts_by_patient: dict[bytes, set[Part]] = {}
         for item in (item for item in items if not item.review_item):
             parts_by_patient.setdefault(item.patient, set()).update(
-                part
+                form
                 for part in item.parts
+                for form in _with_fallback(item, part)
                 if part.change != "erased"
-                and roles_allow(requester, part.resource_type, is_sensitive=part.is_sensitive)
+                and roles_allow(requester, form.resource_type, is_sensitive=form.is_sensitive)
             )
         hidden_patients = await self._gate.hidden_patients(requester, parts_by_patient)
         slots = asyncio.Semaphore(PATIENTS_AT_ONCE)
@@ -87,7 +114,7 @@ class Visibility:
         return [
             await self._held_parts(requester, item)
             if item.review_item
-            else [part for part in item.parts if part in allowed_by_patient[item.patient]]
+            else list(_visible_forms(item, allowed_by_patient[item.patient]))
             for item in items
         ]
 

@@ -179,9 +179,7 @@ def report_unread_ending(transaction: DatabaseTransaction, referral: Referral, n
             _item(transaction, referral, "declined", part), clinician=follower.clinician if follower else b""
         )
     else:
-        part = replace(
-            part, title=part.resource_type, record=b"", title_record=part.record, change="withdrawn"
-        )
+        part = replace(part.without_content(), change="withdrawn")
         kind: inbox.Kind = "referral" if progress.request.is_referral else "order"
         # The recipient's next answer closes the referral's own item, so this one has another name.
         item = replace(_item(transaction, referral, kind, part), name=f"end for {_name(referral)}", link="")
