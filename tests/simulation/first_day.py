@@ -617,7 +617,8 @@ async def the_end_of_a_referral_reaches_the_inbox_although_it_ends_the_treatment
     (item,) = await items_of(solveig, SOUTH)
     assert not await region.is_treated(solveig, by=SOUTH, at=NORTH)
     assert (item["kind"], item["parts"][0]["change"], item["link"]) == ("referral", "withdrawn", "")
-    assert "Aakre" in item["patient"]["name"] and "Cardiology" not in json.dumps(item), item
+    assert "Aakre" in item["patient"]["name"]
+    assert "Cardiology" not in json.dumps(item)
     (
         await recipient.post(f"/staff/inbox/{item['id']}/acknowledgement", {"version": item["version"]})
     ).accepted()

@@ -12,6 +12,7 @@ from consilium.client.operations.charts import charts, erasure
 from consilium.client.operations.records import epochs
 from consilium.client.operations.records.records import general_compartment
 from consilium.contracts.erasure.erasure_types import CarryOutErasure
+from consilium.contracts.kernel.switches import SHARING_VERSION_MIN
 from consilium.contracts.records.records import RECORDS
 from consilium.contracts.registry import operation
 from consilium.runtime.retry import Retry
@@ -240,7 +241,7 @@ class EraseLaterRecord(Action, frozen=True):
 
     async def run(self, world: World) -> None:
         model, session, patient = world.model, world.session(self.guardian), world.identity(self.patient)
-        require(not world.network.faults and not world.network.is_on_old_protocol)
+        require(not world.network.faults and world.network.protocol >= SHARING_VERSION_MIN)
         require(
             model.is_active(self.patient) and model.represents(self.guardian, self.patient, as_guardian=True)
         )
