@@ -22,7 +22,7 @@ from consilium.testkit.simulation.declarations import (
     pick,
     require,
 )
-from consilium.testkit.simulation.markers import new_marker
+from consilium.testkit.simulation.markers import markers_in, new_marker
 from consilium.testkit.simulation.model import Fact, Item, all_of, any_of, negate
 from consilium.testkit.simulation.workplaces import (
     FIRST_ITEM_CHANCE,
@@ -102,9 +102,12 @@ async def issue(world, hospital, request):
     """Draft and sign a prescription, and return the id of its Task and the patient's token."""
     prescriber = employee(hospital, "prescriber")
     caller, chain_id = world.http(prescriber), world.session(prescriber).chain_id
-    (task,) = of_type((await caller.post("/fhir/MedicationRequest/$draft", request)).accepted().json, "Task")
-    body = signature(task, world.wallets[prescriber], chain_id)
-    reply = (await caller.post(f"/fhir/Task/{task['id']}/$sign", body)).accepted()
+    # The responses repeat what the prescriber has typed, even if the patient has denied him its category.
+    with supplied_by_caller(world, [world.model.items[marker] for marker in markers_in(request)]):
+        draft = (await caller.post("/fhir/MedicationRequest/$draft", request)).accepted()
+        (task,) = of_type(draft.json, "Task")
+        body = signature(task, world.wallets[prescriber], chain_id)
+        reply = (await caller.post(f"/fhir/Task/{task['id']}/$sign", body)).accepted()
     return task["id"], reply.json["identifier"][0]["value"]
 
 
