@@ -12,6 +12,7 @@ from random import Random
 from unittest.mock import patch
 
 from consilium import sdk
+from consilium.client.operations.charts.scope import scope_of
 from consilium.database import member_notices
 from consilium.testkit.simulation.actions import inputs
 from tests.simulation import linked_accounts
@@ -370,6 +371,51 @@ async def an_ending_stays_in_the_inbox_if_the_consent_is_revoked_afterwards(regi
     assert await items_after_revocation("South", cancel_the_test) == [("cancelled", "DiagnosticReport")]
 
 
+async def a_block_hides_a_refusal_that_the_inbox_already_has(region):
+    for blocked_reader, is_sensitive, is_linked in (
+        ("South-prescriber", True, False),
+        ("South", True, False),
+        ("South", False, False),
+        ("South", False, True),
+    ):
+        reason = "In heroin withdrawal." if is_sensitive else "Haemolysed"
+        patient = await region.patient()
+        session, forever_ms = region.world.session(patient), sdk.consent.FOREVER
+        await sdk.consent.grant(
+            session,
+            region.world.identity("South"),
+            ["TREAT"],
+            not_after_ms=forever_ms,
+            compartments="everything",
+        )
+        refusal = {
+            "resourceType": "Task",
+            "status": "rejected",
+            "statusReason": {"text": reason},
+            "intent": "order",
+            "focus": await region.order(patient),
+            "for": {"reference": f"Patient/{region.id(patient)}"},
+        }
+        await region.come_to_rest()
+        (await region.doctor("North").post("/fhir/Task", refusal)).accepted()
+        await region.come_to_rest()
+        items = await region.items([region.id(patient)], "South")
+        assert [item["parts"][0]["value"] for item in items] == [reason], items
+        if is_linked:
+            await region.link(patient, other_account := await region.patient())
+            session = region.world.session(other_account)
+        scope = await scope_of(session, "TREAT", session.identity)
+        await sdk.consent.grant(
+            session,
+            region.world.identity(blocked_reader),
+            not_after_ms=forever_ms,
+            compartments=scope.sensitive if is_sensitive else None,
+            effect="deny",
+        )
+        await region.come_to_rest()
+        assert await region.kinds(patient, "South") == [], (blocked_reader, is_sensitive, is_linked)
+
+
 async def a_tasks_output_is_the_reply(region):
     attachment = {
         "contentType": "text/plain",
@@ -498,6 +544,7 @@ SCENARIOS = (
     a_cancelled_further_test_does_not_decline_the_order,
     a_revoked_consent_does_not_hide_that_an_order_has_ended,
     an_ending_stays_in_the_inbox_if_the_consent_is_revoked_afterwards,
+    a_block_hides_a_refusal_that_the_inbox_already_has,
     a_tasks_output_is_the_reply,
     an_order_among_many_records_is_sent,
 )

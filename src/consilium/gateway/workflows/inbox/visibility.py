@@ -55,13 +55,16 @@ def _with_fallback(item: Item, part: Part) -> tuple[Part, ...]:
 
     Only the end of a referral or an order has such a fallback, because it often ends the reader's access too, and
     nothing else would remind anybody of it. The fallback has no content from the other institution's record.
+    The reader must be allowed all the forms that follow the part, and sees the first of them.
     """
     if not (part.record and part.title and item.is_responsible):
         return (part,)
     if item.kind == "declined" and part.title_record:
-        return part, replace(
+        request_part = replace(
             part, record=part.title_record, title_record=b"", resource_type="ServiceRequest", value=""
         )
+        # A block of the refusal need not cover the institution's own request, but it covers the last form.
+        return part, request_part, part.without_content()
     is_withdrawal = item.kind in ("referral", "order") and part.change == "withdrawn"
     # A general order must not reveal that a sensitive record exists.
     if is_withdrawal or (item.kind == "cancelled" and not part.is_sensitive):
@@ -71,7 +74,11 @@ def _with_fallback(item: Item, part: Part) -> tuple[Part, ...]:
 
 def _visible_forms(item: Item, allowed: set[Part]) -> Iterator[Part]:
     for part in item.parts:
-        yield from [form for form in _with_fallback(item, part) if form in allowed][:1]
+        _, *fallback_forms = _with_fallback(item, part)
+        if part in allowed:
+            yield part
+        elif fallback_forms and allowed.issuperset(fallback_forms):
+            yield fallback_forms[0]
 
 
 class Visibility:
