@@ -639,6 +639,37 @@ async def the_end_of_a_referral_reaches_the_inbox_although_it_ends_the_treatment
     assert not await region.is_treated(liv, by=SOUTH, at=NORTH)
 
 
+async def the_reply_to_a_redirected_referral_reaches_its_sender(region):
+    await region.admit(runa := Patient("Runa", "Kvalheim", "19610517"), North="Penicillin")
+    await region.choose(NORTH, runa, "agreed")
+    await region.send(NORTH, runa, "A03")
+    await region.wait()
+    await region.pass_days(35)  # From now on, only the referral lets North read other hospitals' records.
+    request = await refer_to_south(region, runa)
+    await region.wait()
+    reference = f"ServiceRequest/{request['id']}"
+    east = {"reference": f"Organization/{region.member(EAST).session.identity.hex()}"}
+    sender = region.world.http(f"{NORTH}-doctor")
+    (await sender.put(f"/fhir/{reference}", request | {"performer": [east]})).accepted()
+    for _ in range(3):
+        await region.wait()
+    reply = {
+        "resourceType": "Observation",
+        "status": "final",
+        "code": {"coding": [{"system": "http://loinc.org", "code": "2823-3"}], "text": "Potassium"},
+        "valueQuantity": {"value": 4.1, "unit": "mmol/L"},
+        "basedOn": [{"reference": reference}],
+        "subject": request["subject"],
+    }
+    (await region.world.http(f"{EAST}-doctor").post("/fhir/Observation", reply)).accepted()
+    for _ in range(3):
+        await region.wait()
+    items = json.loads(await region.inbox(NORTH))["items"]
+    account = region.account(NORTH, runa).hex()
+    assert [item["kind"] for item in items if item["patient"]["id"] == account] == ["result"], items
+    assert not await region.is_treated(runa, by=SOUTH, at=NORTH)
+
+
 async def a_referral_waits_until_its_senders_treatment_is_attested(region):
     ingrid = Patient("Ingrid", "Halvorsen", "19490917")
     await region.admit(ingrid, North="Penicillin")
@@ -972,6 +1003,7 @@ SCENARIOS = {
         an_emergency_keeps_doubtful_matches_apart_and_obeys_her_preferences,
         a_referral_waits_until_its_senders_treatment_is_attested,
         the_end_of_a_referral_reaches_the_inbox_although_it_ends_the_treatment,
+        the_reply_to_a_redirected_referral_reaches_its_sender,
         an_old_referral_proceeds_minutes_after_a_failed_attestation,
         a_family_doctors_inbox_names_the_patient_of_other_hospitals_results,
         a_family_doctors_registration_keeps_his_access_beyond_thirty_days,

@@ -102,14 +102,21 @@ class AutomaticTreatments:
 
     async def end(self, account: bytes, treatment_ids: Collection[bytes]) -> None:
         """End treatments in such a way that the ending does not look like the patient's."""
-        if treatment_ids:
-            await self._remember(account, lambda stored: [key for key in stored if key not in treatment_ids])
+
+        def without_ended(stored_ids: list[bytes]) -> list[bytes]:
+            return [key for key in stored_ids if key not in treatment_ids]
+
+        if not treatment_ids:
+            return
+        await self._remember(account, without_ended)
         for treatment_id in treatment_ids:
             try:
                 await self._institution.act("treatment.end", EndTreatment(treatment_id), certified=True)
             except Refused as refusal:
                 if refusal.code != "treatment.ended_already":
                     raise
+        # Other care, such as the same request for a new recipient, may have remembered them while they were active.
+        await self._remember(account, without_ended)
 
     async def cancel(self, account: bytes) -> None:
         """End the treatments of this basis, and let the exchange attest again if other care relied on them."""
