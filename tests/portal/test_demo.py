@@ -182,7 +182,9 @@ async def check_chart_is_refused(tab: Visitor, chart_link: str) -> None:
     """Check that staff whose role allows no chart are told why, and leave the page."""
     assert tab.complaints == []
     await tab.page.evaluate("(link) => { location.hash = link; }", chart_link)
-    await expect(tab.page.locator(".answers")).to_contain_text("Your role does not allow this")
+    # The second text replaces the first once the applications have added their actions to the page.
+    reason = re.compile("Your role does not (allow this|include the medical records)")
+    await expect(tab.page.locator("main")).to_contain_text(reason)
     await tab.page.goto("about:blank")
     assert all("status of 403" in complaint for complaint in tab.complaints)
     tab.complaints.clear()

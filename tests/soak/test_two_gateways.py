@@ -36,7 +36,8 @@ ROUTE_TESTS = {
 
 
 def test_every_application_with_routes_is_covered():
-    assert set(plugins.routes()) == {*ROUTE_TESTS, "agreements"}
+    applications = {name for name, interface in plugins.routes().items() if interface.routes}
+    assert applications == {*ROUTE_TESTS, "agreements"}
 
 
 @pytest.mark.parametrize("application", ROUTE_TESTS)
