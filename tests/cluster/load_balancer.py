@@ -76,9 +76,12 @@ async def _balancing(public_port, ports):
         async with http.request(
             request.method, url, headers=forwarded(request.headers), data=body or None, allow_redirects=False
         ) as answer:
-            return web.Response(
+            response = web.Response(
                 status=answer.status, headers=forwarded(answer.headers), body=await answer.read()
             )
+        # A browser test ends by cancelling its new tasks, so nobody would serve a connection that it had left open.
+        response.force_close()
+        return response
 
     async with aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(force_close=True),
