@@ -59,6 +59,16 @@ def covered_days(fill_days, last_day):
     return covered, treatment_days
 
 
+def readable_fill_days(world, fills):
+    """Return each set of days that the prescriber may see. A hidden dispense must not change his answer."""
+    possibilities = [[]]
+    for fill in fills:
+        may_read, day = world.model.allows(PRESCRIBER, fill), world.state(Programme).fill_days[fill.marker]
+        with_fill = [] if may_read is False else [[*fill_days, day] for fill_days in possibilities]
+        possibilities = with_fill if may_read else possibilities + with_fill
+    return possibilities
+
+
 def is_simple(world, patient):
     """Return whether the model knows all of a patient's statins, and the results that they must give."""
     fills = fills_of(world, patient)
@@ -166,7 +176,7 @@ class Measure(Action, frozen=True):
         if statins and len(statins["dispenses"]) > readable_count:
             raise Violation(ONLY_ALLOWED, f"{self.patient}'s adherence names a hidden dispense")
         last_day = datetime.fromtimestamp(world.gateway_time_ms(CLINIC) / 1_000, UTC).date()
-        expected = covered_days([world.state(Programme).fill_days[fill.marker] for fill in fills], last_day)
+        expected = [covered_days(fill_days, last_day) for fill_days in readable_fill_days(world, fills)]
         if has_consent and report["unknown_reason"]:
             raise Violation(
                 NOTHING_LOST, f"{self.patient}'s adherence is unknown despite a consent: {report}"
@@ -174,7 +184,7 @@ class Measure(Action, frozen=True):
         if (
             statins
             and statins["covered_days"]
-            and (statins["covered_days"], statins["treatment_days"]) != expected
+            and (statins["covered_days"], statins["treatment_days"]) not in expected
         ):
             raise Violation(NOTHING_LOST, f"{self.patient}'s adherence is {statins} instead of {expected}")
 
