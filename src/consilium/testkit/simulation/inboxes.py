@@ -16,6 +16,7 @@ from typing import Any, Final
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import inbox, open_database
 from consilium.runtime.retry import Retry
+from consilium.testkit.simulation.callers import HttpRefusal
 from consilium.testkit.simulation.declarations import Violation
 from consilium.testkit.simulation.markers import markers_in
 from consilium.testkit.simulation.model import CLINICIANS, Answer, Item, all_of, any_of, negate
@@ -206,7 +207,12 @@ async def _first_problem(world: World) -> str:
     views_by_clinician: dict[str, list[View]] = {}
     clinicians, readers = working_clinicians(world), world.state(Inboxes).readers
     for name in [name for name in world.model.staff if name in clinicians or name in readers]:
-        views = views_by_clinician[name] = await list_items(world, name)
+        try:
+            views = views_by_clinician[name] = await list_items(world, name)
+        except HttpRefusal:
+            if name in clinicians:
+                raise
+            continue  # Another group may have suspended or dismissed this employee.
         counts = (await world.http(name).get("/staff/inbox/counts")).accepted().json
         if not counts["has_more"] and counts["open"] != len(views):
             return f"{name}'s inbox counts {counts['open']} items, but lists {len(views)}"
@@ -227,7 +233,7 @@ def _problems(world: World, notice: Notice, views_by_clinician: dict[str, list[V
     owed_names = [name for name in views_by_clinician if model.owes(name, item)]
     reached_hospitals = {hospital for hospital, _, kind in notice.item_ids if kind in ("result", "referral")}
     for hospital in sorted(reached_hospitals - notice.closed_hospitals):
-        # Its owner may be somebody whose block is uncertain.
+        # Its owner may be a person whose block is uncertain.
         names = [name for name in views_by_clinician if world.person(name).institution == hospital]
         if set(names).intersection(owed_names) and not any(views_by_clinician[name] for name in names):
             yield f"{hospital} has lost the unacknowledged item for"
