@@ -226,6 +226,30 @@ async def those_who_saw_a_record_learn_that_the_ledger_has_refused_it(ward):
     assert await ward.items(DAY, tove) == []
 
 
+async def a_doctors_entries_for_several_patients_are_recorded_after_the_session_has_ended(ward):
+    patients = [Patient("Agnes", "Wolthers", "19480211"), Patient("Rhea", "Kontos", "19831130")]
+    for patient in patients:
+        await ward.admit(patient, North="")
+    await ward.hire("Weekend", "clinician", has_standby_key=False)
+    doctor, accounts = ward.world.http("Weekend"), [ward.account(NORTH, patient) for patient in patients]
+    await doctor.log_in()
+    await ward.cut_off()
+    record_ids = []
+    for account in accounts:
+        diagnosis = {
+            "resourceType": "Condition",
+            "subject": {"reference": f"Patient/{account.hex()}"},
+            "code": {"text": "Asthma"},
+        }
+        record_ids.append((await doctor.post("/fhir/Condition", diagnosis)).accepted().json["id"])
+    await ward.world.network.jump(24 * HOUR_S)
+    await ward.reconnect()
+    for account, record_id in zip(accounts, record_ids, strict=True):
+        assert record_id in {line.record.hex() for line in await records_of(ward.member(SOUTH).rpc, account)}
+        with ward.database(NORTH) as database:
+            assert ReviewQueue(database).page(account=account) == []
+
+
 async def a_correction_to_a_critical_value_reaches_a_colleague_of_a_doctor_who_cannot_log_in(ward):
     ines = Patient("Ines", "Carvalho", "19610302")
     await ward.admit(ines, North="")
@@ -298,6 +322,7 @@ SCENARIOS = (
     a_correction_to_a_critical_value_reaches_a_colleague_of_a_doctor_who_cannot_log_in,
     a_critical_result_behind_an_oversized_queue_opens_an_item,
     three_days_without_a_quorum_lose_and_repeat_nothing,
+    a_doctors_entries_for_several_patients_are_recorded_after_the_session_has_ended,
 )
 
 

@@ -568,6 +568,8 @@ class IngestionPipeline:
         if is_retry or group.follows_another:
             await self._queue_recorder.catch_up()
         await self.recorders.load_missing(part.recorder for part in parts)
+        # Another patient's task may find the same session ended, and forget it first.
+        had_session = any(self.recorders.find(part.recorder) is not None for part in parts)
         progress = RecordingProgress()
         try:
             try:
@@ -585,7 +587,7 @@ class IngestionPipeline:
                 raise
             if refusal.code in _LOGGED_OUT:
                 were_cached = [self.recorders.forget(part.recorder) for part in parts]
-                if any(were_cached):
+                if had_session or any(were_cached):
                     return  # The retry will be signed by the institution.
             await self._split_group(identity, part_numbers, parts, progress, refusal)
 
