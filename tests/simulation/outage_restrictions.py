@@ -10,7 +10,7 @@ from asyncio import get_running_loop
 from contextlib import contextmanager, suppress
 from copy import copy
 from functools import partial
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 from consilium import sdk
 from consilium.client.operations.consent import sharing
@@ -30,6 +30,7 @@ from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from consilium.node.services.notifications.service import NotificationService
 from consilium.node.services.restrictions import resubmission
+from consilium.node.services.restrictions.service import PendingRestrictions
 from consilium.testkit.simulation import runner
 from consilium.testkit.simulation.actions import people
 from consilium.testkit.simulation.callers import HttpRefusal
@@ -166,6 +167,16 @@ async def a_block_applies_at_once_and_reaches_the_ledger_after_hours_and_a_resta
     assert (denial.consent.hex(), ward.pending_count()) == (answer["consent"], 0)
     assert [await ward.reads(reader, account) for reader in (BLOCKED, COLLEAGUE)] == [False, True]
     assert ward.review_items(account=account) == []
+
+
+async def a_block_that_only_the_node_knows_is_an_ordinary_denial(ward):
+    """The node and the gateway each cache the pending restrictions for a second, so they can disagree."""
+    patient, _ = await ward.new_patient("Sabine", "Oyelaran", South="Penicillin")
+    account = ward.account(SOUTH, patient)
+    denial = AsyncMock(side_effect=Refused("readings.denied"))
+    with patch.multiple(PendingRestrictions, check_read=denial, check_request=denial):
+        reply = await ward.world.http(BLOCKED).get(f"/fhir/AllergyIntolerance?patient={account.hex()}")
+    assert (reply.status, "gateway.denied" in reply.text) == (403, True), reply.text
 
 
 async def a_patient_with_her_own_key_is_asked_to_sign_again(ward):
@@ -424,6 +435,7 @@ async def a_protected_accounts_revocation_gets_a_new_countersignature(ward):
 
 SCENARIOS = (
     a_block_applies_at_once_and_reaches_the_ledger_after_hours_and_a_restart,
+    a_block_that_only_the_node_knows_is_an_ordinary_denial,
     a_patient_with_her_own_key_is_asked_to_sign_again,
     a_refusal_with_her_own_key_waits_until_she_chooses_again,
     the_custodian_obeys_restrictions_that_wait_for_a_new_signature,

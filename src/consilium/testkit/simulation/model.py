@@ -296,6 +296,14 @@ class Model:
         """Return whether a patient has denied a person or an institution a category by name."""
         return self.covers(self.blocks.values(), patient, name, category)
 
+    def _may_have_pending_block(self, patient: str, reader: Person) -> bool:
+        """Return whether a block of a reader may still wait at a node, which then applies it to every category."""
+        return any(
+            (block.patient, block.grantee, block.granted.holds) == (patient, reader.name, None)
+            and self.is_in_force(block) is not False
+            for block in self.blocks.values()
+        )
+
     def represents(self, name: str, patient: str, *, as_guardian: bool = False) -> Answer:
         """Return whether a person can act for a patient. A block or the death of either one ends that power."""
         appointments = self.guardians if as_guardian else [*self.guardians, *self.delegates]
@@ -314,7 +322,14 @@ class Model:
             has_access = all_of(has_role, self._staff_may_read(reader, item))
         else:
             has_access = reader.name == item.patient or self._relative_may_read(reader, item)
-        if has_access and reader.is_staff and self.has_merged_block(item.patient, reader):
+        if (
+            has_access
+            and reader.is_staff
+            and (
+                self.has_merged_block(item.patient, reader)
+                or self._may_have_pending_block(item.patient, reader)
+            )
+        ):
             has_access = None
         return all_of(has_access, item.filed.holds, negate(reader.suspended.holds), negate(item.erased.holds))
 

@@ -77,6 +77,7 @@ STATUSES_BY_CODE: Final[Mapping[str, ErrorStatus]] = {
     "identity.suspended": ErrorStatus(401, "login"),
     "merge.conflict": ErrorStatus(409, "conflict"),
     "merge.unknown": ErrorStatus(404, "not-found"),
+    "readings.denied": ErrorStatus(403, "forbidden"),
     "review.full": UNAVAILABLE,
     "review.not_a_reviewer": ErrorStatus(403, "forbidden"),
     "review.unknown_item": ErrorStatus(404, "not-found"),

@@ -22,6 +22,7 @@ from consilium.client.operations.charts.access import Asked, Fetched, Opened
 from consilium.client.operations.charts.decisions import ENDED
 from consilium.client.operations.network.history import RecordLine
 from consilium.client.rpc import RpcClient
+from consilium.client.rpc.readings import DENIED
 from consilium.client.rpc.release_filter import ReleaseFilter
 from consilium.contracts.access.access import RELEASE_WINDOW_MS, Verdict
 from consilium.gateway.shared.charts.deferral import NEVER_DEFERRED
@@ -204,7 +205,8 @@ class Opening:
         if error is not None and error.code == "quota.patient_full":
             return Refused("gateway.too_often", _QUOTA_FULL)
         if error is not None and not is_node_error(error):
-            raise error
+            # The node can know of a pending restriction a second longer, or sooner, than the gate.
+            raise Refused("gateway.denied") if error.code == DENIED else error
         if error is not None and not result.reads:
             return Refused("gateway.unreachable", str(error))
         shows_progress = self._requester.accepts_incomplete and result.until_ms is not None
