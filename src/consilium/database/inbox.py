@@ -143,6 +143,11 @@ class Part(msgspec.Struct, frozen=True):
         """Whether the result is critical or could be, so that a person must acknowledge it."""
         return self.is_critical or self.is_unclear
 
+    @property
+    def lacks_content(self) -> bool:
+        """Whether `without_content` has made this part."""
+        return bool(self.title_record) and not self.record
+
     def without_content(self) -> Part:
         """Return a part that names only the record's type and time. The record's erasure erases it too."""
         return Part(

@@ -104,7 +104,7 @@ def item_view(
         return NamedParty(ledger_id.hex(), names.get(ledger_id, "")) if ledger_id else None
 
     is_corrected = item.kind == "result" and any(part.change == "corrected" for part in parts)
-    lacks_content = any(part.title_record and not part.record for part in parts)
+    link = "" if any(part.lacks_content for part in parts) else item.link
     return ItemView(
         id=item_id.hex(),
         kind="corrected-result" if is_corrected else item.kind,
@@ -137,7 +137,7 @@ def item_view(
         team=NamedParty(item.team, team_name) if item.is_with_team or not item.clinician else None,
         acknowledged_by=named(item.acknowledgement.person) if item.acknowledgement else None,
         acknowledged_ms=item.acknowledgement.time_ms if item.acknowledgement else None,
-        link=f"#/queue/{item.review_item}" if item.review_item else "" if lacks_content else item.link,
+        link=f"#/queue/{item.review_item}" if item.review_item else link,
         review_item=item.review_item,
     )
 

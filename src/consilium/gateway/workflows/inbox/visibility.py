@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Sequence
 from itertools import compress
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -50,35 +50,49 @@ def hides_serious_result(item: Item, visible_parts: Sequence[Part]) -> bool:
     )
 
 
-def _with_fallback(item: Item, part: Part) -> tuple[Part, ...]:
-    """Return a part, followed by what a reader who may no longer read its record sees instead.
+class _Fallback(NamedTuple):
+    """What a reader sees instead of a part whose record they may no longer read, if all of `required` is allowed."""
 
-    Only the end of a referral or an order has such a fallback, because it often ends the reader's access too, and
-    nothing else would remind anybody of it. The fallback has no content from the other institution's record.
-    The reader must be allowed all the forms that follow the part, and sees the first of them.
+    shown: Part
+    required: frozenset[Part]
+
+
+def _fallback_of(item: Item, part: Part) -> _Fallback | None:
+    """Return a part's fallback, which has no content from the other institution's record.
+
+    Only the end of a referral or an order has one, because it often ends the reader's access too, and nothing else
+    would remind anybody of it.
     """
     if not (part.record and part.title and item.is_responsible):
-        return (part,)
+        return None
+    bare_part = part.without_content()
     if item.kind == "declined" and part.title_record:
         request_part = replace(
             part, record=part.title_record, title_record=b"", resource_type="ServiceRequest", value=""
         )
-        # A block of the refusal need not cover the institution's own request, but it covers the last form.
-        return part, request_part, part.without_content()
+        # A block of the refusal need not cover the institution's own request, but it covers the bare part.
+        return _Fallback(request_part, frozenset({request_part, bare_part}))
     is_withdrawal = item.kind in ("referral", "order") and part.change == "withdrawn"
     # A general order must not reveal that a sensitive record exists.
     if is_withdrawal or (item.kind == "cancelled" and not part.is_sensitive):
-        return part, part.without_content()
-    return (part,)
+        return _Fallback(bare_part, frozenset({bare_part}))
+    return None
+
+
+def _forms_to_check(item: Item) -> Iterator[Part]:
+    for part in item.parts:
+        if part.change != "erased":
+            yield part
+            if fallback := _fallback_of(item, part):
+                yield from fallback.required
 
 
 def _visible_forms(item: Item, allowed: set[Part]) -> Iterator[Part]:
     for part in item.parts:
-        _, *fallback_forms = _with_fallback(item, part)
         if part in allowed:
             yield part
-        elif fallback_forms and allowed.issuperset(fallback_forms):
-            yield fallback_forms[0]
+        elif (fallback := _fallback_of(item, part)) and fallback.required <= allowed:
+            yield fallback.shown
 
 
 class Visibility:
@@ -103,10 +117,8 @@ class Visibility:
         for item in (item for item in items if not item.review_item):
             parts_by_patient.setdefault(item.patient, set()).update(
                 form
-                for part in item.parts
-                for form in _with_fallback(item, part)
-                if part.change != "erased"
-                and roles_allow(requester, form.resource_type, is_sensitive=form.is_sensitive)
+                for form in _forms_to_check(item)
+                if roles_allow(requester, form.resource_type, is_sensitive=form.is_sensitive)
             )
         hidden_patients = await self._gate.hidden_patients(requester, parts_by_patient)
         slots = asyncio.Semaphore(PATIENTS_AT_ONCE)
@@ -166,7 +178,7 @@ class Visibility:
             candidates = {
                 part for part in candidates if not part.is_sensitive or states[part.record] is not None
             }
-        if unread_endings := {part for part in candidates if part.title_record and not part.record}:
+        if unread_endings := {part for part in candidates if part.lacks_content}:
             extent = await self._institution_block(requester, patient)
             candidates -= {part for part in unread_endings if extent.covers(is_sensitive=part.is_sensitive)}
         listed_ids = sorted({part.record for part in candidates} - {b""})
