@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from consilium import sdk
 from consilium.client.operations.charts import patient_data
+from consilium.client.operations.identity import identity
 from consilium.client.operations.network.history import records_of
 from consilium.client.wallet import file as wallet_file
 from consilium.database import queued_patients, staff_reads
@@ -250,6 +251,29 @@ async def a_doctors_entries_for_several_patients_are_recorded_after_the_session_
             assert ReviewQueue(database).page(account=account) == []
 
 
+async def an_entry_in_flight_is_recorded_after_its_writer_was_suspended(ward):
+    north, patient = ward.member(NORTH), Patient("Ottilie", "Brandvold", "19520923")
+    await ward.admit(patient, North="")
+    await ward.hire("Suspended", "clinician")
+    doctor, account = ward.world.http("Suspended"), ward.account(NORTH, patient)
+    await doctor.log_in()
+    ward.world.network.partition([north])  # The queue signs the entry before it notices the outage.
+    diagnosis = {
+        "resourceType": "Condition",
+        "subject": {"reference": f"Patient/{account.hex()}"},
+        "code": {"text": "Asthma"},
+    }
+    record_id = (await doctor.post("/fhir/Condition", diagnosis)).accepted().json["id"]
+    await ward.wait(20)
+    await north.stop()
+    employer = ward.world.network.session(ward.member(SOUTH), north.session.wallet)
+    await identity.suspend(employer, ward.world.identity("Suspended"))
+    await ward.reconnect()
+    assert record_id in {line.record.hex() for line in await records_of(ward.member(SOUTH).rpc, account)}
+    with ward.database(NORTH) as database:
+        assert ReviewQueue(database).page(account=account) == []
+
+
 async def a_correction_to_a_critical_value_reaches_a_colleague_of_a_doctor_who_cannot_log_in(ward):
     ines = Patient("Ines", "Carvalho", "19610302")
     await ward.admit(ines, North="")
@@ -323,6 +347,7 @@ SCENARIOS = (
     a_critical_result_behind_an_oversized_queue_opens_an_item,
     three_days_without_a_quorum_lose_and_repeat_nothing,
     a_doctors_entries_for_several_patients_are_recorded_after_the_session_has_ended,
+    an_entry_in_flight_is_recorded_after_its_writer_was_suspended,
 )
 
 

@@ -455,6 +455,10 @@ async def _is_new(intake: Intake, file: QueuedBundle) -> bool:
     try:
         await intake.require_new(file)
     except Refused as refusal:
+        # No node admits the saved transaction of a signer whose session has ended. If a block includes it after all,
+        # the ledger refuses the second record with the same id.
+        if refusal.code.startswith("identity."):
+            return True
         if refusal.code != _IMPORTED_BEFORE:
             raise
         return False
