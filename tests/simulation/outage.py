@@ -22,10 +22,12 @@ from consilium.client.operations.identity import identity
 from consilium.client.operations.network.history import records_of
 from consilium.client.wallet import file as wallet_file
 from consilium.database import queued_patients, staff_reads
+from consilium.gateway.protocols.smart.store import Store
 from consilium.gateway.shared.queued import previews
 from consilium.ingest.queue.recorder import QueueRecorder
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
 from consilium.testkit.simulation import runner
 from consilium.testkit.simulation.actions import inputs, people
 from consilium.testkit.simulation.actions.disclosures import PERIOD_MS
@@ -91,6 +93,15 @@ class Ward(Region):
 
 def names_the_outage(resources):
     return any(resource.get("id") == "outage" for resource in resources)
+
+
+async def diagnose_asthma(doctor, account):
+    diagnosis = {
+        "resourceType": "Condition",
+        "subject": {"reference": f"Patient/{account.hex()}"},
+        "code": {"text": "Asthma"},
+    }
+    return (await doctor.post("/fhir/Condition", diagnosis)).accepted().json["id"]
 
 
 async def three_days_without_a_quorum_lose_and_repeat_nothing(ward):
@@ -258,16 +269,28 @@ async def an_entry_in_flight_is_recorded_after_its_writer_was_suspended(ward):
     doctor, account = ward.world.http("Suspended"), ward.account(NORTH, patient)
     await doctor.log_in()
     ward.world.network.partition([north])  # The queue signs the entry before it notices the outage.
-    diagnosis = {
-        "resourceType": "Condition",
-        "subject": {"reference": f"Patient/{account.hex()}"},
-        "code": {"text": "Asthma"},
-    }
-    record_id = (await doctor.post("/fhir/Condition", diagnosis)).accepted().json["id"]
+    record_id = await diagnose_asthma(doctor, account)
     await ward.wait(20)
     await north.stop()
     employer = ward.world.network.session(ward.member(SOUTH), north.session.wallet)
     await identity.suspend(employer, ward.world.identity("Suspended"))
+    await ward.reconnect()
+    assert record_id in {line.record.hex() for line in await records_of(ward.member(SOUTH).rpc, account)}
+    with ward.database(NORTH) as database:
+        assert ReviewQueue(database).page(account=account) == []
+
+
+async def the_entries_of_a_doctor_who_logs_out_and_leaves_in_an_outage_are_recorded(ward):
+    patient = Patient("Solvei", "Tarnowska", "19660412")
+    await ward.admit(patient, North="")
+    await ward.hire("Leaver", "clinician")
+    doctor, account = ward.world.http("Leaver"), ward.account(NORTH, patient)
+    await doctor.log_in()
+    await ward.cut_off()
+    record_id = await diagnose_asthma(doctor, account)
+    await ward.member(NORTH).command("gateway", "staff", "remove", "leaver")
+    with ward.database(NORTH) as database:  # A logout deletes the session key, but cannot revoke it now.
+        assert Store(database, wall_ms).take_unused_shifts(ward.world.identity("Leaver"))
     await ward.reconnect()
     assert record_id in {line.record.hex() for line in await records_of(ward.member(SOUTH).rpc, account)}
     with ward.database(NORTH) as database:
@@ -348,6 +371,7 @@ SCENARIOS = (
     three_days_without_a_quorum_lose_and_repeat_nothing,
     a_doctors_entries_for_several_patients_are_recorded_after_the_session_has_ended,
     an_entry_in_flight_is_recorded_after_its_writer_was_suspended,
+    the_entries_of_a_doctor_who_logs_out_and_leaves_in_an_outage_are_recorded,
 )
 
 

@@ -40,6 +40,11 @@ class BundleOutbox(NamedTuple):
         )
 
 
+def is_signer_refused(refusal: Refused) -> bool:
+    """Return whether the node refuses a saved transaction because its signer's session, job or role has ended."""
+    return refusal.code.startswith("identity.") or refusal.code == "policy.denied"
+
+
 async def settle_chart(session: Session, journal: IntakeJournal, patient: bytes) -> None:
     """Settle a patient's interrupted imports. The caller must hold the patient's lease. Raises as `settle_import`."""
     for started_import in await journal.database.read_grouped(journal.unsettled, patient):
@@ -47,7 +52,7 @@ async def settle_chart(session: Session, journal: IntakeJournal, patient: bytes)
             await settle_import(session, journal, started_import)
         except Refused as refusal:
             # No node admits the transaction of a signer whose session has ended, so it must not block other writers.
-            if not refusal.code.startswith("identity."):
+            if not is_signer_refused(refusal):
                 raise
 
 

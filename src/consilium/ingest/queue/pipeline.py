@@ -80,8 +80,12 @@ REQUEUES_MAX: Final = 8
 HELD_WAIT_S: Final = 60.0
 BATCH_BYTES: Final = 16
 RECORDERS_MAX: Final = 1_000
-_LOGGED_OUT: Final = frozenset({"identity.key_not_authorised", "identity.session_over", "identity.suspended"})
-"""Errors that mean that the recording practitioner's session has ended."""
+_LOGGED_OUT: Final = frozenset(
+    {"identity.key_not_authorised", "identity.session_over", "identity.suspended", "policy.denied"}
+)
+"""Errors that mean that the recording practitioner's session has ended. The node answers `policy.denied` if it knows
+of a suspension or a logout that has not reached the ledger.
+"""
 _log: Final = structlog.get_logger("gateway")
 
 

@@ -31,6 +31,7 @@ from consilium.ingest.chart_import import QueuedRun
 from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
 from consilium.ingest.intake import ExternalAccount, Intake
+from consilium.ingest.interrupted_imports import is_signer_refused
 from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.arrivals import Deletion
 from consilium.ingest.matching.discarded_records import may_have_lost_blocks
@@ -455,9 +456,8 @@ async def _is_new(intake: Intake, file: QueuedBundle) -> bool:
     try:
         await intake.require_new(file)
     except Refused as refusal:
-        # No node admits the saved transaction of a signer whose session has ended. If a block includes it after all,
-        # the ledger refuses the second record with the same id.
-        if refusal.code.startswith("identity."):
+        # If a block includes the saved transaction after all, the ledger refuses the second record with the same id.
+        if is_signer_refused(refusal):
             return True
         if refusal.code != _IMPORTED_BEFORE:
             raise
