@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
+from http import HTTPStatus
 from typing import Any, Final
 
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -209,8 +210,11 @@ async def _first_problem(world: World) -> str:
     for name in [name for name in world.model.staff if name in clinicians or name in readers]:
         try:
             views = views_by_clinician[name] = await list_items(world, name)
-        except HttpRefusal:
-            if name in clinicians:
+        except HttpRefusal as refusal:
+            if name in clinicians or refusal.reply.status not in (
+                HTTPStatus.UNAUTHORIZED,
+                HTTPStatus.FORBIDDEN,
+            ):
                 raise
             continue  # Another group may have suspended or dismissed this employee.
         counts = (await world.http(name).get("/staff/inbox/counts")).accepted().json
