@@ -76,13 +76,6 @@ report() {
 }
 
 installation() {
-  # An optimised Python runs the tests a fifth faster than one that pyenv built.
-  if [ -z "${CONSILIUM_PYTHON:-}" ] && command -v micromamba >/dev/null; then
-    if [ -x "$cache/python-3.11/bin/python" ] ||
-      timeout 120 micromamba create -y -q -p "$cache/python-3.11" -c conda-forge python=3.11; then
-      local -x CONSILIUM_PYTHON="$cache/python-3.11/bin/python"
-    fi
-  fi
   step scripts/setup
   step .ci/install-tools "$cache"
 }
@@ -92,12 +85,9 @@ after_installation() {
   step scripts/compiled
 }
 
-# The README's two commands, as a new user runs them: on the oldest Python, and without the tools that CI installs.
+# The README's two commands, as a new user runs them: in a new environment, and without the tools that CI installs.
 readme_commands() {
-  local oldest
-  oldest="$(. scripts/tooling/environment/pythons.sh && _installed_pythons | head -n 1)"
-  echo "The README's commands run on Python ${oldest%% *}."
-  local -x PATH="$users_path" CONSILIUM_PYTHON="${oldest#* }" CONSILIUM_VENV="$PWD/.venv-oldest"
+  local -x PATH="$users_path" CONSILIUM_VENV="$PWD/.venv-readme"
   step scripts/demo --folder "$scratch/demo"
   step scripts/demo --stop --folder "$scratch/demo"
   step scripts/test --strict-skips

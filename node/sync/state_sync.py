@@ -281,7 +281,7 @@ class StateSync:
                 for peer in snapshot.sources:
                     for _ in range(REQUESTS_PER_PEER):
                         group.create_task(self._fetch_parts_from(peer, snapshot.certified.height, queue))
-        except ExceptionGroup as error_group:  # Python 3.11.2 wraps what an `except*` raises
+        except ExceptionGroup as error_group:
             invariant_errors, other_errors = error_group.split(InvariantBroken)
             if invariant_errors is None or other_errors is not None:
                 raise

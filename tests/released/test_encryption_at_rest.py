@@ -22,7 +22,6 @@ from consilium.node.stores.backup import check_stores
 from consilium.node.stores.disk import open_stores
 from consilium.runtime.jobs import JobRunner
 from consilium.runtime.retry import Retry
-from scripts.tooling.distribution.archives import unpack
 from tests.support.quantum_storage import StorageAdversary
 from tests.support.stored_remnants import storage_secrets
 
@@ -37,7 +36,7 @@ NOTES = SCHEMA.table(
 @pytest.fixture
 def folder(tmp_path):
     with tarfile.open(Path(__file__).with_name("store.tar.xz")) as archive:
-        unpack(archive, tmp_path)
+        archive.extractall(tmp_path, filter="tar")
     return tmp_path / "network/node-0"
 
 

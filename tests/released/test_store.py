@@ -16,7 +16,6 @@ from typer.testing import CliRunner
 from consilium import sdk
 from consilium.cli.main import app
 from consilium.client import wallet
-from scripts.tooling.distribution.archives import unpack
 from tests.released.corrected import broken
 
 HERE = Path(__file__).parent
@@ -28,7 +27,7 @@ PASSPHRASE = "these keys open a test and nothing else"
 def _unpacked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The store, in the current folder; brought to the format of this program, as docs/backup.md says."""
     with tarfile.open(HERE / "store.tar.xz") as archive:
-        unpack(archive, tmp_path)
+        archive.extractall(tmp_path, filter="tar")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("CONSILIUM_PASSPHRASE", PASSPHRASE)
     say("node", "migrate", "network/node-0")
@@ -123,7 +122,7 @@ def test_a_migration_from_files_refuses_outdated_clients_only_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with tarfile.open(HERE / "store.tar.xz") as archive:
-        unpack(archive, tmp_path)
+        archive.extractall(tmp_path, filter="tar")
     monkeypatch.chdir(tmp_path)
     flag, notes = Path("network/node-0/refuse-outdated-clients"), Path("network/node-0/accounts/notes")
     for is_first in (True, False):

@@ -42,7 +42,3 @@ def test_16_mutants_are_all_killed(seed: int) -> None:
 def test_commits_resume_after_the_failure_drill() -> None:
     """Commits should resume within 5 s. The limit here only catches a pause that no busy machine explains."""
     run("scripts/drill --pause-max 30")
-
-
-def test_the_check_on_other_python_versions_passes() -> None:
-    run("scripts/pythons")

@@ -19,8 +19,6 @@ from pathlib import Path
 
 import pytest
 
-from scripts.tooling.distribution.archives import unpack
-
 PROJECT = Path(__file__).resolve().parents[2]
 RELEASED = "499cb9f"
 RELEASE_0_4 = "bd44bff5d"
@@ -65,7 +63,7 @@ def _unpack_release(commit: str, folder: Path) -> None:
     if known.returncode != 0:
         pytest.skip(f"this checkout has no history back to {commit}: {known.stderr.decode()[:200]}")
     with tarfile.open(fileobj=io.BytesIO(known.stdout)) as archive:
-        unpack(archive, folder)
+        archive.extractall(folder, filter="tar")
 
 
 def program_with(folder: Path, name: str, *, source: str = "recovery", version: int = 1) -> Path:

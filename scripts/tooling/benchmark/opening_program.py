@@ -13,7 +13,6 @@ from collections.abc import Awaitable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-import plyvel
 import psutil  # type: ignore[import-untyped]
 
 from consilium import sdk
@@ -21,6 +20,7 @@ from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.wallet import Wallet
 from consilium.ingest.importer import open_chart
 from consilium.ledger import compiled
+from consilium.storage import engine
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.application_gateway import Gateway, gateway_of
@@ -81,7 +81,7 @@ async def _chain_bytes(cluster: LocalCluster) -> int:
     """Sum the keys and values in one node's chain store."""
     await cluster.wait_level()
     await cluster.stop_node(READER)
-    with plyvel.DB(str(cluster.nodes[READER].path / "data" / "chain")) as store:
+    with engine.DB(str(cluster.nodes[READER].path / "data" / "chain")) as store:
         size = sum(len(key) + len(value) for key, value in store)
     await cluster.restart(READER)
     await cluster.wait_level()

@@ -7,6 +7,7 @@ cases agree, 1 if one differs or cannot be replayed, and 2 if there is nothing t
 from __future__ import annotations
 
 import argparse
+import asyncio
 import json
 import sys
 from collections.abc import Mapping, Sequence
@@ -17,7 +18,6 @@ from typing import Any
 from rich.console import Console
 
 from consilium.appkit import plugins
-from consilium.appkit.cli.runner import complete
 from consilium.runtime.logging.setup import configure_logging
 from consilium.testkit.cases import Adapter
 from scripts.tooling.cases import report, speed
@@ -118,7 +118,7 @@ def main() -> int:
         if options.json:
             print(json.dumps({"error": str(error)}))
         return BAD_INPUT
-    replay_result = complete(replay(cases, adapter, progress, options.keep))
+    replay_result = asyncio.run(replay(cases, adapter, progress, options.keep))
     json_report = report.as_json(replay_result.outcomes)
     if options.speed and replay_result.large_seconds:
         json_report["speed"] = speed.compare_with_cluster(

@@ -212,7 +212,7 @@ def _init_node(host: Host) -> None:
 
 
 def _mount_release(host: Host, environment: Path, folder: str) -> None:
-    """Provide an installed wheel. This replaces the manual's `python3 -m venv` and `pip install`."""
+    """Provide an installed wheel. This replaces the manual's `python3.14 -m venv` and `pip install`."""
     host.run(f"mkdir {folder}; mount --bind -o ro {shlex.quote(str(environment))} {folder}")
 
 

@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Final
 
 from scripts.tooling import ROOT
-from scripts.tooling.distribution.archives import unpack
 
 RELEASED: Final = "499cb9f"
 OLDER: Final = "older/bin/consilium"
@@ -28,7 +27,7 @@ def install_older(folder: Path) -> bool:
     source = ROOT / "src"
     if archive.returncode == 0:
         with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar_file:
-            unpack(tar_file, folder / "older")
+            tar_file.extractall(folder / "older", filter="tar")
         source = folder / "older" / "src"
         for package in (source / "consilium").iterdir():  # once, and not by each node
             if package.is_dir():

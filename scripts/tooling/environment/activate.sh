@@ -1,12 +1,12 @@
 # Sourced by every command in scripts/. It puts an up-to-date virtual environment first on PATH.
 #
-# Needs nothing but a Python from 3.11 to 3.14. Finds one, and lets environment_build.py build the environment from the
+# Needs nothing but Python 3.14. Finds one, and lets environment_build.py build the environment from the
 # hashed lock, which it skips in a few milliseconds when nothing has changed.
 #
 # A script that only runs the product sets _consilium_for=run before: that takes a smaller environment.
 #
 #   CONSILIUM_VENV     where the environment lives (default: .venv in the project)
-#   CONSILIUM_PYTHON   the Python to build it with, and anew where it has another version (default: the first that fits)
+#   CONSILIUM_PYTHON   the Python to build it with (default: the first that fits)
 #
 # Written for bash 3.2, which is what macOS has.
 
@@ -27,11 +27,11 @@ _find_python() {
 $(_python_candidates || true)
 EOF
   {
-    echo "error: Consilium needs a Python from 3.11 to 3.14, not free-threaded, with its venv module, and none was found. Tried:"
+    echo "error: Consilium needs Python 3.14, not free-threaded, with its venv module, and none was found. Tried:"
     _python_candidates | while IFS= read -r candidate; do
       echo "  $candidate: $("$candidate" -I --version 2>&1 | head -n 1)"
     done
-    echo "Install one (on Debian and Ubuntu: apt-get install python3 python3-venv), or name one in CONSILIUM_PYTHON."
+    echo "Install it (for example: uv python install 3.14), or name it in CONSILIUM_PYTHON."
   } >&2
   return 1
 }

@@ -5,7 +5,7 @@ pip installs uv, and uv installs the locks about five times as fast. If uv fails
 There are two environments: one for development, and a small one that only runs the product, for `scripts/demo`.
 With the argument `run`, an up-to-date development environment is reused, because it contains the small one.
 
-This script needs only the standard library of Python 3.11 to 3.14. A stamp in the environment records what it was
+This script needs only the standard library of Python. A stamp in the environment records what it was
 built from, and nothing is done while the stamp matches. The stamp is removed before the first change and written
 after the last, so an interrupted build starts again. A file lock prevents concurrent builds.
 """
@@ -39,8 +39,8 @@ RARELY_IMPORTED = (
     r"(backrefs|fhir|fhirclient|graphql|pip|pygments/lexers|pymdownx|schemathesis|setuptools)/)"
 )
 """Package files that are not worth compiling in advance, because few processes import them, or none."""
-OLDEST, NEWEST = (3, 11), (3, 14)
-"""The range of Python versions that the locks support."""
+PYTHON_VERSION = (3, 14)
+"""The version that the locks support."""
 REDIRECTING_SETTINGS = ("PIP_USER", "PIP_TARGET", "PIP_PREFIX", "PIP_ROOT", "PIP_REQUIRE_HASHES")
 """The pip settings that would install packages elsewhere, or make pip refuse to install the project itself."""
 INSTALLER = "uv"
@@ -83,17 +83,9 @@ def main(arguments: list[str]) -> int:
 def _is_current(folder: Path, locks: Sequence[str]) -> bool:
     stamp = folder / STAMP
     python = folder / "bin" / "python"
-    if not (stamp.is_file() and os.access(python, os.X_OK) and _has_requested_python(folder)):
+    if not (stamp.is_file() and os.access(python, os.X_OK)):
         return False
     return stamp.read_text() == _fingerprint(folder, locks)
-
-
-def _has_requested_python(folder: Path) -> bool:
-    """Return whether the environment's Python version matches CONSILIUM_PYTHON, if that is set."""
-    if not os.environ.get("CONSILIUM_PYTHON"):
-        return True
-    config_path = folder / "pyvenv.cfg"
-    return config_path.is_file() and "\nversion = {}.{}.".format(*sys.version_info) in config_path.read_text()
 
 
 def _fingerprint(folder: Path, locks: Sequence[str]) -> str:
@@ -126,7 +118,7 @@ def _locked(path: Path) -> Iterator[None]:
 def _build(folder: Path, locks: Sequence[str]) -> None:
     (folder / STAMP).unlink(missing_ok=True)
     python = folder / "bin" / "python"
-    if not (_is_usable(python) and _has_requested_python(folder)):
+    if not _is_usable(python):
         if folder.exists() and any(folder.iterdir()) and not (folder / "pyvenv.cfg").is_file():
             raise CannotBuild(f"{folder} is not a virtual environment: empty it, or set CONSILIUM_VENV")
         _log(f"making {folder} with Python {sys.version.split()[0]}")
@@ -161,7 +153,7 @@ def _compile(python: Path, folder: Path) -> None:
 
 def _is_usable(python: Path) -> bool:
     """Return whether the environment's Python still runs and has a supported version."""
-    version_check = f"import sys, pip; sys.exit(not {OLDEST} <= sys.version_info[:2] <= {NEWEST})"
+    version_check = f"import sys, pip; sys.exit(sys.version_info[:2] != {PYTHON_VERSION})"
     if not os.access(python, os.X_OK):
         return False
     return (

@@ -4,7 +4,7 @@
 # for them.
 _python_fits() {
   "$1" -I -c 'import sys, sysconfig
-sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 14) or bool(sysconfig.get_config_var("Py_GIL_DISABLED")))
+sys.exit(sys.version_info[:2] != (3, 14) or bool(sysconfig.get_config_var("Py_GIL_DISABLED")))
 ' >/dev/null 2>&1 && "$1" -I -c 'import ensurepip, ssl, venv' >/dev/null 2>&1
 }
 
@@ -15,24 +15,14 @@ _python_candidates() {
     echo "$CONSILIUM_PYTHON"
     return
   fi
-  type -aP python3 python3.14 python3.13 python3.12 python3.11 python 2>/dev/null
+  type -aP python3 python3.14 python 2>/dev/null
   local candidate
   for candidate in \
-    "${PYENV_ROOT:-${HOME:-}/.pyenv}"/versions/3.1[1-4].*/bin/python \
-    "${HOME:-}"/.local/share/uv/python/cpython-3.1[1-4].*/bin/python3 \
-    /opt/homebrew/bin/python3.1[1-4] /usr/local/bin/python3.1[1-4] /usr/bin/python3.1[1-4]; do
+    "${PYENV_ROOT:-${HOME:-}/.pyenv}"/versions/3.14*/bin/python \
+    "${HOME:-}"/.local/share/uv/python/cpython-3.14*/bin/python3 \
+    /opt/homebrew/bin/python3.14 /usr/local/bin/python3.14 /usr/bin/python3.14; do
     if [ -x "$candidate" ]; then
       echo "$candidate"
     fi
   done
-}
-
-# Print the version and path of each Python that fits, oldest first. CONSILIUM_PYTHON is ignored.
-_installed_pythons() {
-  local candidate
-  CONSILIUM_PYTHON="" _python_candidates | while IFS= read -r candidate; do
-    if _python_fits "$candidate"; then
-      echo "$("$candidate" -I -c 'import sys; print("{}.{}.{}".format(*sys.version_info))') $candidate"
-    fi
-  done | sort -t . -k 2,2n -k 3,3n -s
 }

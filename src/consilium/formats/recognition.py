@@ -12,7 +12,6 @@ from consilium.ledger.errors import Refused
 HEAD_BYTES: Final = 8_192
 """Only this many bytes at the start of a file are examined."""
 
-# This is an atomic group, because Python before 3.11.5 matches the equivalent possessive quantifier wrongly.
 _XML: Final = r"(?>(?:<\?.*?\?>\s*|<!--.*?-->\s*)*)"
 _ROOT: Final = _XML + r"(?:<!DOCTYPE\s+(?:[\w.-]+:)?|<(?:[\w.-]+:)?)"
 

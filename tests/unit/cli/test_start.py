@@ -37,12 +37,12 @@ def imported_by(*modules):
 
 def test_importing_records_loads_nothing_that_only_a_running_node_needs() -> None:
     loaded = imported_by("consilium.cli.records.import_command", "consilium.cli.records.import_run")
-    assert not {"aiohttp.web", "plyvel", "pydantic", "structlog"} & loaded
+    assert not {"aiohttp.web", "plyvel_next", "pydantic", "structlog"} & loaded
 
 
 def test_reading_records_loads_no_large_library_and_no_other_commands() -> None:
     loaded = imported_by("consilium.cli.records.commands", "consilium.cli.records.read")
-    assert not {"aiohttp", "plyvel", "pydantic", "rich", "sqlalchemy", "structlog"} & loaded
+    assert not {"aiohttp", "plyvel_next", "pydantic", "rich", "sqlalchemy", "structlog"} & loaded
     unused = (
         "cli.records.files",
         "cli.records.writing",

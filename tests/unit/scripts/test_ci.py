@@ -79,10 +79,6 @@ def checkout(tmp_path: Path) -> Path:
     for name in ("run", "full", "steps.sh"):
         shutil.copy(PROJECT / ".ci" / name, root / ".ci")
     (root / "log").touch()
-    write_script(
-        root / "scripts/tooling/environment/pythons.sh",
-        "_installed_pythons() { echo 3.11.2 /old; echo 3.14.0 /new; }",
-    )
     for program in PROGRAMS:
         write_script(root / program, 'echo "$0" "$@" >>log')
     return root
@@ -91,6 +87,7 @@ def checkout(tmp_path: Path) -> Path:
 def run_ci(checkout: Path, command: str = ".ci/run") -> tuple[subprocess.CompletedProcess[str], list[str]]:
     environment = {**os.environ, "CONSILIUM_PYTHON": "python3", "XDG_CACHE_HOME": "cache"}
     environment.pop("CONSILIUM_TEST_DATA", None)
+    environment.pop("CONSILIUM_VENV", None)
     done = subprocess.run(
         [BASH, *command.split()], cwd=checkout, env=environment, capture_output=True, text=True
     )
@@ -127,11 +124,13 @@ def test_without_the_shared_folder_the_other_steps_run_and_the_missing_ones_are_
     assert "CONSILIUM_TEST_DATA" in missing
 
 
-def test_the_default_tier_runs_on_the_oldest_python_before_the_extension_is_built(checkout: Path) -> None:
-    write_script(checkout / "scripts/test", 'echo "$1 ${CONSILIUM_PYTHON:-usual}" >>log')
+def test_the_default_tier_runs_in_its_own_environment_before_the_extension_is_built(checkout: Path) -> None:
+    write_script(checkout / "scripts/test", 'echo "$1 ${CONSILIUM_VENV##*/}" >>log')
     run_ci(checkout)
     log = (checkout / "log").read_text().splitlines()
-    assert log.index("--strict-skips /old") < log.index("scripts/compiled") < log.index("--integration usual")
+    assert (
+        log.index("--strict-skips .venv-readme") < log.index("scripts/compiled") < log.index("--integration ")
+    )
 
 
 def status_by_part(checkout):

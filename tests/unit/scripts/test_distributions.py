@@ -8,7 +8,6 @@ import zipfile
 
 import pytest
 
-from scripts.tooling.distribution.archives import unpack
 from tests.architecture.rules import PACKAGE, PROJECT, product_files
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
@@ -67,7 +66,7 @@ def test_every_kind_of_source_gives_the_same_complete_wheel(tmp_path):
     assert checksums(build("wheel", archive_source, tmp_path / "from-archive")) == from_checkout
 
     with tarfile.open(build("sdist", PROJECT, tmp_path / "sdist")) as archive:
-        unpack(archive, tmp_path / "unpacked")
+        archive.extractall(tmp_path / "unpacked", filter="tar")
     (sdist_source,) = (tmp_path / "unpacked").iterdir()
     from_sdist = checksums(build("wheel", sdist_source, tmp_path / "from-sdist", CONSILIUM_PORTAL="1"))
     portal = {name for name in from_sdist if name.startswith("consilium/node/portal/built/")}

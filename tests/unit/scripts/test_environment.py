@@ -1,4 +1,4 @@
-"""Which Pythons the scripts take, and that everything names the same ones."""
+"""Which Python the scripts take, and that everything names the same one."""
 
 from __future__ import annotations
 
@@ -12,35 +12,20 @@ import pytest
 from scripts.tooling.environment import environment_build
 
 PROJECT = Path(__file__).resolve().parents[3]
-MINORS = range(environment_build.OLDEST[1], environment_build.NEWEST[1] + 1)
 
 
-def test_project_metadata_and_scripts_list_the_same_python_versions() -> None:
+def test_project_metadata_and_scripts_name_the_same_python_version() -> None:
+    major, minor = environment_build.PYTHON_VERSION
+    version = f"{major}.{minor}"
+    assert (PROJECT / ".python-version").read_text(encoding="utf-8") == f"{version}\n"
     project = tomllib.loads((PROJECT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    assert project["requires-python"] == f">=3.{MINORS[0]},<3.{MINORS[-1] + 1}"
+    assert project["requires-python"] == f">={version},<{major}.{minor + 1}"
     named = [line for line in project["classifiers"] if line.startswith("Programming Language :: Python ::")]
-    assert named == [f"Programming Language :: Python :: 3.{minor}" for minor in MINORS]
+    assert named == [f"Programming Language :: Python :: {version}"]
     finder = (PROJECT / "scripts/tooling/environment/pythons.sh").read_text(encoding="utf-8")
-    assert f"{environment_build.OLDEST} <= sys.version_info[:2] <= {environment_build.NEWEST}" in finder
+    assert f"sys.version_info[:2] != {environment_build.PYTHON_VERSION}" in finder
     locker = (PROJECT / "scripts" / "lock").read_text(encoding="utf-8")
-    assert f"for version in {' '.join(f'3.{minor}' for minor in MINORS)}; do" in locker
-
-
-@pytest.mark.parametrize(
-    ("named", "version", "fits"),
-    [
-        ("python3", "{}.{}.0", True),
-        ("python3", "3.1.0", False),
-        ("", "3.1.0", True),
-    ],
-)
-def test_an_environment_must_match_the_requested_python_version(
-    named: str, version: str, fits: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("CONSILIUM_PYTHON", named)
-    settings = f"home = /usr/bin\nversion = {version.format(*sys.version_info)}\n"
-    (tmp_path / "pyvenv.cfg").write_text(settings, encoding="utf-8")
-    assert environment_build._has_requested_python(tmp_path) is fits
+    assert f"--python-version {version} " in locker
 
 
 def test_uvs_version_and_hashes_are_extracted_from_the_lock_files() -> None:

@@ -106,7 +106,7 @@ def test_without_a_supported_python_the_scripts_say_what_to_install() -> None:
     )
     assert done.returncode == 1
     assert done.stdout == ""
-    assert "needs a Python from 3.11 to 3.14" in done.stderr
+    assert "needs Python 3.14" in done.stderr
     assert "no-such-python" in done.stderr
 
 

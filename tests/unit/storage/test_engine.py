@@ -5,15 +5,10 @@
 
 from __future__ import annotations
 
-import importlib
 import os
 import shutil
-import sys
 from pathlib import Path
 
-import pytest
-
-from consilium.storage import engine
 from consilium.storage.leveldb import LevelKV
 
 GOLDEN = Path(__file__).resolve().parents[2] / "golden" / "storage" / "leveldb"
@@ -55,11 +50,3 @@ def test_the_leveldb_binding_reads_and_extends_the_golden_store(tmp_path: Path) 
     assert store.check() == len(KEPT) + 1
     assert list(store.iterate(b"", reverse=True)) == [(b"later", b"1"), *reversed(KEPT)]
     store.close()
-
-
-def test_importing_without_a_leveldb_binding_gives_a_clear_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "plyvel", None)
-    monkeypatch.setitem(sys.modules, "plyvel_next", None)
-    monkeypatch.delitem(sys.modules, engine.__name__)
-    with pytest.raises(ImportError, match="no LevelDB binding is installed"):
-        importlib.import_module(engine.__name__)

@@ -11,8 +11,7 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from functools import wraps
 from inspect import Parameter, Signature, signature
 from typing import Any, TypeVar
@@ -53,18 +52,3 @@ def reported(function: Callable[..., Answer | None], *, is_look_up: bool = False
 def reported_lookup(function: Callable[..., Answer | None]) -> Callable[..., None]:
     """Turn a function into a command as `reported` does, without asking the user to confirm typed names."""
     return reported(function, is_look_up=True)
-
-
-def complete(work: Coroutine[Any, Any, _T]) -> _T:
-    """Run a coroutine as `asyncio.run` does, without its overhead for large results.
-
-    Up to Python 3.12, `asyncio.run` computes and discards the repr of its main task's result. For a long list, that
-    costs as much time and memory as the command, so the main task here returns nothing.
-    """
-    results: list[_T] = []
-
-    async def main() -> None:
-        results.append(await work)
-
-    asyncio.run(main())
-    return results[0]

@@ -30,7 +30,6 @@ from consilium.appkit.cli.durations import resolve_durations
 from consilium.appkit.cli.inputs import asking_after, identity_id, open_wallet, open_wallet_to_change, wall_ms
 from consilium.appkit.cli.nodes import FindNode, Node, find_node
 from consilium.appkit.cli.output import Answer, Report, reporting
-from consilium.appkit.cli.runner import complete
 from consilium.client.operations.identity import attestation
 from consilium.client.request_keys import cosigner
 from consilium.client.rpc import Committed
@@ -164,7 +163,7 @@ def signed(
                         )
                         return await perform(session, **await resolve_durations(session, values))
 
-                report.answer(complete(run()))
+                report.answer(asyncio.run(run()))
 
         command.__annotations__ = {}  # typer must read the evaluated annotations of the signature
         command.__signature__ = _signature(own_parameters, signer_parameters, by not in READ_ONLY_SIGNERS)  # type: ignore[attr-defined]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -13,7 +14,7 @@ from consilium.appkit.cli.inputs import open_wallet, wall_ms
 from consilium.appkit.cli.nodes import Node, find_node
 from consilium.appkit.cli.output import Answer, Report, example
 from consilium.appkit.cli.parameters import argument, variant
-from consilium.appkit.cli.runner import complete, reported
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, anybody, committed, signed
 from consilium.client.format_version import with_unknown
 from consilium.client.operations.identity import attestation
@@ -79,7 +80,7 @@ def sign(
     draft = attestation.draft_from_json(raw)
     wallet = open_wallet(wallet_file, passphrase_file)
     if node is not None:
-        wallet = complete(_cosigning_wallet(find_node(context, node), draft, wallet))
+        wallet = asyncio.run(_cosigning_wallet(find_node(context, node), draft, wallet))
     elif isinstance(wallet, ManagedWallet):
         report.note("If your institution protects this account, sign again with --node.")
     signed_draft = attestation.sign_draft(draft, wallet, speaks_for)

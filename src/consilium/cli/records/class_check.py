@@ -10,7 +10,6 @@ from typing import Any, Final
 from rich.console import Console
 
 from consilium.appkit.cli.output import Report, table
-from consilium.appkit.cli.runner import complete
 from consilium.cli.context.nodes import Target
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -32,7 +31,7 @@ def report_classification(
     report: Report, node: Target, institution: Wallet, journal: IntakeJournal, files: Sequence[ValidatedFile]
 ) -> None:
     """Classify validated files as an import would, and print the result. Nothing is encrypted or submitted."""
-    survey = complete(survey_of(report, node, institution, journal, files))
+    survey = asyncio.run(survey_of(report, node, institution, journal, files))
     report.result(value_of(survey, len(files)), lambda console: show(survey, console))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from contextlib import ExitStack
 from pathlib import Path
@@ -15,7 +16,7 @@ from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.lazy_imports import fast_imports
 from consilium.appkit.cli.output import Report, example
 from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.runner import complete, reported
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import anybody
 from consilium.cli.context.custodians import custodian_targets
 from consilium.cli.context.institutions import AgreeingParty
@@ -212,7 +213,7 @@ def import_(
             review=review,
             workers=None if open_accounts is None else (workers, WorkerSetup.of(importer, open_accounts)),
         )
-        complete(run.import_files(parts))
+        asyncio.run(run.import_files(parts))
         assertions_by_file = merge_assertions.report_assertions(
             report, node_target, journal, node, patients, input_files
         )

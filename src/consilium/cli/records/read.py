@@ -19,7 +19,7 @@ from consilium.appkit.cli.completion import purposes
 from consilium.appkit.cli.inputs import hexadecimal, identity_id, purpose_code, wall_ms, when
 from consilium.appkit.cli.output import Report, error_value, example, say
 from consilium.appkit.cli.parameters import option, variant
-from consilium.appkit.cli.runner import complete, reported
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Signer, anybody
 from consilium.cli.context.custodians import custodian_targets
 from consilium.cli.context.nodes import Target, target
@@ -144,7 +144,7 @@ def read(
         record_ids = [hexadecimal(id_text, 16, "a record's id") for id_text in record or []]
         signer = anybody(node_target, wallet_file, speaks_for, passphrase_file)
         private_folder(out)
-        results = complete(
+        results = asyncio.run(
             _read_own(
                 node_target,
                 signer,
@@ -168,7 +168,7 @@ def read(
     requester = charts.Asker(application_id, automated)
     signer = anybody(node_target, wallet_file, speaks_for, passphrase_file)
     private_folder(out)
-    results = complete(
+    results = asyncio.run(
         _read(
             report,
             node_target,
@@ -224,7 +224,7 @@ def save_shared_records(
         include_linked=False,
         compartment_ids=compartment_ids,
     )
-    _report_results(report, complete(read_coroutine), out_folder)
+    _report_results(report, asyncio.run(read_coroutine), out_folder)
 
 
 def _report_results(report: Report, results: _ReadResults, out_folder: Path) -> None:

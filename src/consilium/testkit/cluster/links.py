@@ -185,8 +185,7 @@ class _AcceptedEnd(_ConnectionEnd):
             self.end()
             return
         if self.transport is not None:
-            # Before Python 3.11.4, a transport that is paused inside this callback keeps reading.
-            asyncio.get_running_loop().call_soon(self.transport.pause_reading)
+            self.transport.pause_reading()
         self._link.forward(self)
 
 

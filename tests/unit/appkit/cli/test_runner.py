@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.output import Answer, Report, one_line, plural
 from consilium.appkit.cli.parameters import argument
-from consilium.appkit.cli.runner import complete, reported
+from consilium.appkit.cli.runner import reported
 from consilium.ledger.errors import Refused
 
 app = group()
@@ -25,29 +25,6 @@ def count(report: Report, text: Annotated[str, argument("TEXT", "The words to co
     if not words:
         raise Refused("cli.bad_value", "the text has no words")
     return Answer({"words": words}, plural(len(words), "word"))
-
-
-class Long:
-    """Too long to be written out."""
-
-    def __repr__(self) -> str:
-        raise AssertionError("somebody writes out the result")
-
-
-async def made(what: object) -> object:
-    if isinstance(what, Exception):
-        raise what
-    return what
-
-
-def test_complete_returns_a_result_without_computing_its_repr() -> None:
-    result = Long()
-    assert complete(made(result)) is result
-
-
-def test_complete_propagates_the_exception_of_its_coroutine() -> None:
-    with pytest.raises(ValueError, match="no"):
-        complete(made(ValueError("no")))
 
 
 @pytest.mark.parametrize(("text", "shown"), [("one", "1 word\n"), ("one\x1btwo", "2 words\n")])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
 import time
 from decimal import Decimal
 from typing import Any
@@ -14,8 +13,6 @@ from hypothesis import given, strategies as st
 from consilium.formats.fhir.strict_json import original_resources, read_json
 from consilium.ledger.errors import Refused
 
-_AFTER_A_COMMA = "name" if sys.version_info < (3, 13) else "trailing comma"
-"""The standard library missed a member name there; since Python 3.13 it says that the comma is one too many."""
 _TEXT = st.text(st.characters(codec="utf-8"), max_size=8)
 _VALUES = st.recursive(
     st.none() | st.booleans() | st.integers(-(10**6), 10**6) | _TEXT,
@@ -130,7 +127,7 @@ def test_the_strict_parser_accepts_nothing_that_the_standard_library_rejects(raw
         (b'{"a":1} x', "bundle.not_json", "line 1 column 9"),
         (b'{"a":1', "bundle.not_json", "Expecting"),
         (b'{"a" 1}', "bundle.not_json", "':'"),
-        (b'{"a":1,}', "bundle.not_json", _AFTER_A_COMMA),
+        (b'{"a":1,}', "bundle.not_json", "trailing comma"),
         (b'{"entry":[{"resource":{}},]}', "bundle.not_json", "line 1"),
         (b'{"entry":[{} {}]}', "bundle.not_json", "','"),
         (b"{'a':1}", "bundle.not_json", "name"),

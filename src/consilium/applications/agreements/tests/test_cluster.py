@@ -1,12 +1,7 @@
-"""The README's walkthrough, the demo and all three templates on real nodes, and a node that replays them.
-
-`scripts/pythons` sets CONSILIUM_JOINING_PYTHON, so that the joining node runs on another Python version.
-"""
+"""The README's walkthrough, the demo and all three templates on real nodes, and a node that replays them."""
 
 import asyncio
-import os
 import shlex
-import sys
 from datetime import UTC, datetime
 from io import StringIO
 from pathlib import Path
@@ -26,14 +21,12 @@ from consilium.applications.prescription.demo import story as pharmacy_demo
 from consilium.applications.prescription.formats import typed_orders
 from consilium.client import new_id
 from consilium.contracts.api import DAY_MS
-from consilium.testkit.cluster.processes import PROGRAM
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 
 README = Path(__file__).parents[1] / "README.md"
-JOINING_PYTHON = os.environ.get("CONSILIUM_JOINING_PYTHON", sys.executable)
 
 
 async def walk(desk):
@@ -77,8 +70,7 @@ async def agree(template, parties, currency, days, **terms):
 
 async def test_three_agreements_settle_on_a_cluster_with_a_late_joining_node(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    program = lambda node: PROGRAM if node.index < 4 else (JOINING_PYTHON, *PROGRAM[1:])  # noqa: E731
-    async with LocalCluster(4, tmp_path / "demo", observers=1, program=program) as cluster:
+    async with LocalCluster(4, tmp_path / "demo", observers=1) as cluster:
         desk, sessions = Desk(cluster, tmp_path), [cluster.session(index) for index in range(4)]
         insurer, pharmacy, auditor, manufacturer = sessions
         shown = Console(file=StringIO(), width=80)
