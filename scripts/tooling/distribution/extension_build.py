@@ -54,7 +54,7 @@ def source_digest() -> str:
 def build(destination: Path, default_target_folder: Path) -> None:
     """Build the extension, check that this Python can load it, and store it at `destination`. Raises CannotBuild.
 
-    cargo works in CARGO_TARGET_DIR if that is set, and otherwise in `default_target_folder`.
+    cargo works in a subfolder of CARGO_TARGET_DIR if that is set, and otherwise of `default_target_folder`.
     """
     if shutil.which("cargo") is None:
         raise CargoMissing("cargo is not on PATH (https://rustup.rs provides it)")
@@ -76,8 +76,10 @@ def build(destination: Path, default_target_folder: Path) -> None:
 
 def _compile(target_folder: Path) -> Path:
     """Run cargo, and return the path of the library."""
-    options = ["--release", "--locked", "--quiet", "--target-dir", str(target_folder)]
-    stamp, digest = target_folder / "consilium-sources", source_digest()
+    # cargo cleans only a folder that it has created itself, so it cannot use the one that holds our lock.
+    cargo_folder = target_folder / "extension"
+    options = ["--release", "--locked", "--quiet", "--target-dir", str(cargo_folder)]
+    stamp, digest = target_folder / "extension-sources", source_digest()
     if not stamp.is_file() or stamp.read_text() != digest:
         # cargo compares modification times, so it could mistake another checkout's newer build for ours.
         stamp.unlink(missing_ok=True)
@@ -86,7 +88,7 @@ def _compile(target_folder: Path) -> Path:
     linker = ["--", "-C", "link-arg=-undefined", "-C", "link-arg=dynamic_lookup"] if is_mac else []
     _run(["cargo", "rustc", *options, *linker], "cargo failed")
     stamp.write_text(digest)
-    return target_folder / "release" / f"libconsilium_compiled.{'dylib' if is_mac else 'so'}"
+    return cargo_folder / "release" / f"libconsilium_compiled.{'dylib' if is_mac else 'so'}"
 
 
 def _run(command: list[str], failure_message: str) -> None:

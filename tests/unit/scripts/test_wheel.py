@@ -24,7 +24,7 @@ requires-python = ">=3.11"
 [tool.hatch.build.targets.wheel.hooks.custom]
 path = "scripts/tooling/distribution/wheel_hook.py"
 """
-OUTPUT = '"$CARGO_TARGET_DIR/release/libconsilium_compiled.{}"'.format(
+OUTPUT = '"$CARGO_TARGET_DIR/extension/release/libconsilium_compiled.{}"'.format(
     "dylib" if sys.platform == "darwin" else "so"
 )
 WORKING = f'/bin/cp "{PACKAGE / LIBRARY}" {OUTPUT}'
@@ -33,7 +33,7 @@ UNLOADABLE = f"echo text > {OUTPUT}"
 
 @pytest.fixture
 def project(tmp_path):
-    for folder in ("src/consilium/ledger", BUILD_CODE, "src/native/src", "bin", "target/release"):
+    for folder in ("src/consilium/ledger", BUILD_CODE, "src/native/src", "bin", "target/extension/release"):
         (tmp_path / folder).mkdir(parents=True)
     for name in ("wheel_hook.py", "extension_build.py", "portal_build.py"):
         shutil.copy(PROJECT / BUILD_CODE / name, tmp_path / BUILD_CODE)
