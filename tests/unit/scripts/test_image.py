@@ -32,6 +32,22 @@ def test_the_image_script_exits_with_status_3_without_buildah(tmp_path: Path) ->
     assert (done.returncode, "buildah is not installed" in done.stderr) == (3, True)
 
 
+@pytest.mark.parametrize("has_system_rust", [False, True])
+def test_the_image_script_asks_for_rustup_before_it_builds_anything(
+    tmp_path: Path, has_system_rust: bool
+) -> None:
+    stand_ins = {"buildah": "echo buildah ran >&2; exit 1"}
+    if has_system_rust:
+        stand_ins["rustc"] = f"echo '{tmp_path}'"
+    for name, command in stand_ins.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{command}\n")
+        (tmp_path / name).chmod(0o755)
+    done = _run(tmp_path)
+    assert done.returncode == 3
+    assert "rustup; --rust names an image" in done.stderr
+    assert "buildah ran" not in done.stderr
+
+
 @pytest.mark.parametrize("arguments", [("--bas", "x"), ("--tag",)])
 def test_the_image_script_rejects_an_unknown_option(tmp_path: Path, arguments: tuple[str, ...]) -> None:
     done = _run(tmp_path, *arguments)
@@ -41,6 +57,4 @@ def test_the_image_script_rejects_an_unknown_option(tmp_path: Path, arguments: t
 def test_the_image_scripts_help_lists_every_option(tmp_path: Path) -> None:
     done = _run(tmp_path, "--help")
     assert done.returncode == 0
-    assert all(
-        name in done.stdout for name in ("--base", "--rust", "--suite", "--tag", "--isolation", "Status 3")
-    )
+    assert all(name in done.stdout for name in ("--base", "--rust", "--tag", "--isolation", "Status 3"))
