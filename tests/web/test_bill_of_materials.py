@@ -19,7 +19,7 @@ def test_the_npm_packages_include_indirect_dependencies_but_no_tools(web_package
     assert ("Louvain" in pdf_licences, "PDFium" in pdf_licences) == (True, True)
     assert components["lit"].url in components["lit-html"].dependents
     assert components["lit"].supplier == "Google LLC"
-    assert all(component.licence and component.hashes for component in components.values())
+    assert all(component.licence and component.archive_hash for component in components.values())
 
 
 def test_a_package_that_is_not_installed_is_an_error(tmp_path):

@@ -1,6 +1,6 @@
 """List the third-party code of a release, as a CycloneDX bill of materials and as a file of licences.
 
-The versions come from the three lock files, and the licences come from the packages themselves.
+The versions come from the three lock files and from the image, and the licences come from the packages themselves.
 """
 
 from __future__ import annotations
@@ -26,8 +26,21 @@ from packaging.utils import canonicalize_name
 from scripts.tooling.distribution.portal_build import NPM_TOOLS, dependency_path
 from scripts.tooling.distribution.wheel_contents import bundled_libraries, wheel_digest
 
-IMAGE_PYTHONS: Final = ("3.11", "3.13")
-"""The Python versions of the image's two usual bases. They install different LevelDB bindings."""
+IMAGE_PYTHON: Final = "3.14"
+IMAGE_PLATFORM: Final = "x86_64-manylinux_2_40"
+"""The closest platform to Debian 13 that uv knows. Some packages have different wheels for older C libraries."""
+IMAGE_PYTHON_PREFIX: Final = "opt/python"
+CPE_PRODUCTS: Final = {
+    "bzip2": "bzip:bzip2",
+    "libexpat": "libexpat_project:libexpat",
+    "liblzma": "tukaani:xz",
+    "libsqlite": "sqlite:sqlite",
+    "libzlib": "zlib:zlib",
+    "openssl": "openssl:openssl",
+    "python": "python:python",
+    "zstd": "facebook:zstandard",
+}
+"""The vendor and product of the conda packages that parse external input. Few scanners know conda's own names."""
 LICENCE_FILE: Final = re.compile(r"(licen[cs]e|copying|notice|copyright).*", re.IGNORECASE)
 CODE_SUFFIXES: Final = (".js", ".mjs", ".ts", ".map", ".svg")
 LICENCE_NAME_CHARS_MAX: Final = 100
@@ -49,10 +62,11 @@ class Component(NamedTuple):
 
     Attributes:
         ecosystem: The type of its package URL.
-        hashes: The algorithm and digest of its archive. A Python package may have one wheel for each Python version.
+        archive_hash: The algorithm and digest of the archive that it was installed from.
         supplier: The author or maintainer whom the package names, if any.
         dependents: The URLs of the packages that require it, and PRODUCT if Consilium itself does.
         libraries: The CycloneDX components of the third-party code inside it.
+        cpe: Its name in the National Vulnerability Database, if scanners need one.
     """
 
     ecosystem: str
@@ -60,10 +74,11 @@ class Component(NamedTuple):
     version: str
     licence: str
     licence_texts: tuple[str, ...]
-    hashes: frozenset[tuple[str, str]] = frozenset()
+    archive_hash: tuple[str, str] | None = None
     supplier: str = ""
     dependents: frozenset[str] = frozenset()
     libraries: tuple[dict[str, Any], ...] = ()
+    cpe: str = ""
 
     @property
     def url(self) -> str:
@@ -75,27 +90,12 @@ def _package_url(ecosystem: str, name: str, version: str) -> str:
     return f"pkg:{ecosystem}/{quote(name)}@{quote(version)}"
 
 
-def python_packages(source: Path, workspace: Path) -> list[Component]:
-    """Install the image's packages into `workspace`, and describe them. They include all that the wheel requires."""
-    components: dict[str, Component] = {}
-    for version in IMAGE_PYTHONS:
-        for component in _install_packages(source / "requirements/image.lock", version, workspace / version):
-            earlier = components.get(component.url, component)
-            components[component.url] = earlier._replace(
-                hashes=earlier.hashes | component.hashes,
-                dependents=earlier.dependents | component.dependents,
-                libraries=(
-                    *earlier.libraries,
-                    *(library for library in component.libraries if library not in earlier.libraries),
-                ),
-            )
-    return [components[url] for url in sorted(components)]
-
-
-def _install_packages(lock: Path, python_version: str, folder: Path) -> Iterator[Component]:
+def python_packages(source: Path, folder: Path) -> list[Component]:
+    """Install the image's packages into `folder`, and describe them. They include all that the wheel requires."""
+    lock = source / "requirements/image.lock"
     uv = [sys.executable, "-m", "uv", "pip"]
-    options = ["--no-deps", "--only-binary", ":all:", "--python-version", python_version]
-    options += ["--python-platform", "x86_64-manylinux_2_28"]
+    options = ["--no-deps", "--only-binary", ":all:", "--python-version", IMAGE_PYTHON]
+    options += ["--python-platform", IMAGE_PLATFORM]
     subprocess.run(
         [*uv, "install", *options, "--quiet", "--require-hashes", "--target", folder, "-r", lock], check=True
     )
@@ -110,11 +110,49 @@ def _install_packages(lock: Path, python_version: str, folder: Path) -> Iterator
     ]
     urls = {PRODUCT: PRODUCT} | {component.name: component.url for component, _ in installed}
     dependents = locked_dependents(lock.read_text("utf-8"))
-    for component, distribution in installed:
-        yield component._replace(
-            hashes=frozenset({("SHA-256", wheel_digest(distribution, wheels[component.name]))}),
+    components = [
+        component._replace(
+            archive_hash=("SHA-256", wheel_digest(distribution, wheels[component.name])),
             dependents=frozenset(urls[name] for name in dependents[component.name] if name in urls),
         )
+        for component, distribution in installed
+    ]
+    return sorted(components, key=lambda component: component.url)
+
+
+def conda_packages(image_root: Path) -> list[Component]:
+    """Describe an image's Python and its libraries. They come from conda-forge, so Debian's database omits them."""
+    prefix = image_root / IMAGE_PYTHON_PREFIX
+    packages = {
+        path.stem: json.loads(path.read_text("utf-8")) for path in sorted(prefix.glob("conda-meta/*.json"))
+    }
+    if not packages:
+        raise FileNotFoundError(
+            f"the image has no conda packages in /{IMAGE_PYTHON_PREFIX}, so its Python is unknown"
+        )
+    dependents: dict[str, set[str]] = defaultdict(set, python={PRODUCT})
+    for package in packages.values():
+        for requirement in package["depends"]:
+            dependents[requirement.split()[0]].add(_package_url("conda", package["name"], package["version"]))
+    return [
+        Component(
+            "conda",
+            package["name"],
+            package["version"],
+            package.get("license", ""),
+            _texts((prefix / "share/licenses" / folder_name).rglob("*")),
+            ("SHA-256", package["sha256"]),
+            "conda-forge",
+            frozenset(dependents[package["name"]]),
+            cpe=_cpe(package["name"], package["version"]),
+        )
+        for folder_name, package in packages.items()
+    ]
+
+
+def _cpe(conda_name: str, version: str) -> str:
+    product = CPE_PRODUCTS.get(conda_name)
+    return f"cpe:2.3:a:{product}:{version}:*:*:*:*:*:*:*" if product else ""
 
 
 def locked_dependents(lock_text: str) -> dict[str, set[str]]:
@@ -187,7 +225,7 @@ def npm_packages(web: Path) -> list[Component]:
             package["version"],
             package.get("license", ""),
             _licence_texts(_own_files(web / path)),
-            frozenset({(algorithm.upper().replace("SHA", "SHA-"), base64.b64decode(digest).hex())}),
+            (algorithm.upper().replace("SHA", "SHA-"), base64.b64decode(digest).hex()),
             _first_name([author.get("name", "") if isinstance(author, dict) else author]),
             frozenset({*earlier_dependents, *(urls[dependent] for dependent in dependent_paths)}),
         )
@@ -246,7 +284,7 @@ def crates(crate: Path) -> list[Component]:
                 "/", " OR "
             ),  # Older crates separate alternatives with a slash.
             _licence_texts(Path(package["manifest_path"]).parent.iterdir()),
-            frozenset({("SHA-256", checksum)}),
+            ("SHA-256", checksum),
             _first_name(package["authors"]),
             frozenset(
                 urls[node["id"]]
@@ -260,15 +298,19 @@ def crates(crate: Path) -> list[Component]:
 
 
 def _licence_texts(paths: Iterable[Path]) -> tuple[str, ...]:
+    return _texts(
+        path for path in paths if LICENCE_FILE.fullmatch(path.name) or path.parent.name.lower() == "licenses"
+    )
+
+
+def _texts(paths: Iterable[Path]) -> tuple[str, ...]:
     return tuple(
-        path.read_text("utf-8", errors="replace").strip()
-        for path in sorted(paths)
-        if (LICENCE_FILE.fullmatch(path.name) or path.parent.name.lower() == "licenses") and path.is_file()
+        path.read_text("utf-8", errors="replace").strip() for path in sorted(paths) if path.is_file()
     )
 
 
 def cyclonedx(version: str, commit: str, components: Sequence[Component]) -> dict[str, Any]:
-    """Return a CycloneDX 1.6 document. It has no time and no serial number, so that a commit always gives the same."""
+    """Return a CycloneDX 1.6 document. It has no time and no serial number, so that builds can be compared."""
     product = {
         "type": "application",
         "bom-ref": PRODUCT,
@@ -298,11 +340,13 @@ def _cyclonedx_component(component: Component) -> dict[str, Any]:
         "type": "library",
         "bom-ref": component.url,
         "purl": component.url,
+        "cpe": component.cpe,
         "name": component.name,
         "version": component.version,
         "supplier": component.supplier and {"name": component.supplier},
         "licenses": component.licence and [_cyclonedx_licence(component.licence)],
-        "hashes": [{"alg": algorithm, "content": digest} for algorithm, digest in sorted(component.hashes)],
+        "hashes": component.archive_hash
+        and [dict(zip(("alg", "content"), component.archive_hash, strict=True))],
         "components": list(component.libraries),
     }
     return {name: value for name, value in fields.items() if value}
@@ -323,7 +367,7 @@ def notice(version: str, components: Sequence[Component]) -> str:
     lines = [
         f"Consilium {version} is licensed under Apache-2.0. It uses the following packages.",
         "The build replaces Web Awesome's icon libraries and the way in which dcmjs-imaging loads its decoders.",
-        "The wheels contain the npm packages and the crates. The image also contains the Python packages.",
+        "The wheels contain the npm packages and the crates. The image also contains the PyPI and conda packages.",
         "psycopg is licensed under the LGPL. It is a separate package in /opt/consilium, which you may replace.",
         "",
     ]

@@ -14,6 +14,8 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -60,7 +62,7 @@ def release(output: Path, key: Path, omitted_parts: set[str]) -> None:
     is_needed_by_program = {
         "ssh-keygen": True,
         "cargo": has_native_code,
-        "buildah": "image" not in omitted_parts,
+        **dict.fromkeys(("buildah", "debootstrap", "micromamba"), "image" not in omitted_parts),
     }
     for program, is_needed in is_needed_by_program.items():
         if is_needed and shutil.which(program) is None:
@@ -81,13 +83,15 @@ def release(output: Path, key: Path, omitted_parts: set[str]) -> None:
             raise CannotRelease("two builds of the pure wheel differ.")
         if "extension" not in omitted_parts:
             _build("wheel", source, folder, compiled="required")
-        if "image" not in omitted_parts:
-            _build_image(_export(commit, workspace / "image source"), folder, version)
         components = [
             *materials.python_packages(source, workspace / "python"),
             *materials.npm_packages(source / "web"),
             *(materials.crates(source / "src/native") if has_native_code else ()),
         ]
+        if "image" not in omitted_parts:
+            tag = _build_image(_export(commit, workspace / "image source"), folder, version)
+            with _mounted(tag) as image_root:
+                components += materials.conda_packages(image_root)
         bill = json.dumps(materials.cyclonedx(version, commit, components), indent=2)
         (folder / f"consilium-{version}.cdx.json").write_text(bill + "\n", "utf-8")
         (folder / "NOTICE").write_text(materials.notice(version, components), "utf-8")
@@ -129,11 +133,23 @@ def _build(kind: str, source: Path, folder: Path, compiled: str = "0") -> Path:
     return folder / output.splitlines()[-1]
 
 
-def _build_image(source: Path, folder: Path, version: str) -> None:
+def _build_image(source: Path, folder: Path, version: str) -> str:
+    """Build the image, write its archive to `folder`, and return its tag."""
     tag = f"consilium:{version}"
     subprocess.run([source / "scripts/image", "--tag", tag], check=True)
     archive = f"docker-archive:consilium-{version}-image.tar:{tag}"
     subprocess.run(["buildah", "push", "--quiet", tag, archive], cwd=folder, check=True)
+    return tag
+
+
+@contextmanager
+def _mounted(tag: str) -> Iterator[Path]:
+    """Yield the root folder of an image's files."""
+    container = subprocess.check_output(["buildah", "from", "--pull-never", tag], text=True).strip()
+    try:
+        yield Path(subprocess.check_output(["buildah", "mount", container], text=True).strip())
+    finally:
+        subprocess.run(["buildah", "rm", container], stdout=subprocess.DEVNULL, check=True)
 
 
 if __name__ == "__main__":

@@ -95,6 +95,41 @@ def test_the_bill_has_a_wheels_supplier_and_the_libraries_inside_it(package, lib
     assert library in {bundled["name"] for bundled in component["components"]}
 
 
+def install_conda_package(image_root, name, version, depends=()):
+    prefix, full_name = image_root / "opt/python", f"{name}-{version}-build_0"
+    (prefix / "conda-meta").mkdir(parents=True, exist_ok=True)
+    record = {"name": name, "version": version, "license": "MIT", "sha256": "ab" * 32, "depends": depends}
+    (prefix / f"conda-meta/{full_name}.json").write_text(json.dumps(record))
+    (prefix / "share/licenses" / full_name).mkdir(parents=True)
+    (prefix / "share/licenses" / full_name / "terms.txt").write_text(f"The terms of {name}")
+
+
+def test_the_bill_and_the_notice_have_the_images_python_and_its_libraries(tmp_path):
+    install_conda_package(tmp_path, "python", "3.14.2", ["__glibc >=2.17", "openssl >=3.5,<4"])
+    install_conda_package(tmp_path, "openssl", "3.6.0")
+    components = materials.conda_packages(tmp_path)
+    bill = bill_of(*components)
+    assert bill["dependencies"] == [
+        {"ref": "consilium", "dependsOn": ["pkg:conda/python@3.14.2"]},
+        {"ref": "pkg:conda/openssl@3.6.0", "dependsOn": []},
+        {"ref": "pkg:conda/python@3.14.2", "dependsOn": ["pkg:conda/openssl@3.6.0"]},
+    ]
+    assert bill["components"][0]["cpe"] == "cpe:2.3:a:openssl:openssl:3.6.0:*:*:*:*:*:*:*"
+    assert bill["components"][0]["hashes"] == [{"alg": "SHA-256", "content": "ab" * 32}]
+    assert "The terms of openssl" in materials.notice("1.0", components)
+
+
+def test_an_image_whose_python_is_unknown_gets_no_bill(tmp_path):
+    with pytest.raises(FileNotFoundError, match="no conda packages"):
+        materials.conda_packages(tmp_path)
+
+
+def test_the_image_and_the_bill_use_the_projects_python():
+    version = (PROJECT / ".python-version").read_text().strip()
+    assert version == materials.IMAGE_PYTHON
+    assert f"python:{version}-slim" in (PROJECT / "Dockerfile").read_text()
+
+
 def test_an_existing_output_folder_is_refused(tmp_path, capsys):
     assert release.main(["--key", str(tmp_path / "key"), "--out", str(tmp_path)]) == 1
     assert "exists" in capsys.readouterr().err
