@@ -4,10 +4,10 @@
 #   docker run --rm consilium --help
 #
 # `scripts/image` builds it without Docker and without a registry. BASE is any Linux with Python 3.14, its venv
-# module and `useradd`. RUST is a Linux with cargo 1.85 or newer, a linker, and a C library that is no newer than BASE's.
+# module and `useradd`. RUST is a Linux with cargo 1.100 or newer, a linker, and a C library that is no newer than BASE's.
 # Hybrid TLS needs OpenSSL 3.5 or newer, which Debian has from version 13 (trixie).
 ARG BASE=docker.io/library/python:3.14-slim-trixie
-ARG RUST=docker.io/library/rust:1.95-slim-trixie
+ARG RUST=docker.io/library/rust:1.100-slim-trixie
 
 FROM ${RUST} AS extension
 # Extra CA certificates for a package proxy.

@@ -103,11 +103,12 @@ fn sealed_header(
     let mut header = Vec::with_capacity(2 * plaintext.len());
     msgpack::array_header(&mut header, 3);
     msgpack::array_header(&mut header, custodians.len());
-    for ((public_key, _), keys) in custodians.iter().zip(EdwardsPoint::to_montgomery_batch(&points).chunks_exact(2)) {
+    let exchanges = EdwardsPoint::to_montgomery_batch(&points);
+    for ((public_key, _), [sender_key, shared_secret]) in custodians.iter().zip(exchanges.as_chunks().0) {
         let hint = tagged("consilium/header-hint/1", &[context, public_key]);
         byte_strings(
             &mut header,
-            &[&hint[..HINT_BYTES], &boxes::sealed_box(&keys[0], public_key, &keys[1], &header_key)],
+            &[&hint[..HINT_BYTES], &boxes::sealed_box(sender_key, public_key, shared_secret, &header_key)],
         );
     }
     msgpack::bin(&mut header, &tagged("consilium/key-commitment/1", &[&header_key, context]));

@@ -74,7 +74,7 @@ impl Table {
     fn append_terms(&self, scalar: &Scalar, terms: &mut Vec<(EdwardsPoint, bool)>) {
         // A scalar is below 2^253, so its last byte produces no carry.
         let mut carry = false;
-        for (row, &byte) in self.0.chunks_exact(ROW_POINTS).zip(scalar.as_bytes()) {
+        for (row, &byte) in self.0.as_chunks::<ROW_POINTS>().0.iter().zip(scalar.as_bytes()) {
             let digit = usize::from(byte) + usize::from(carry);
             carry = digit > ROW_POINTS;
             let magnitude = if carry { 2 * ROW_POINTS - digit } else { digit };

@@ -81,10 +81,10 @@ struct Source<'py> {
 impl Source<'_> {
     fn get(&self, key: &Place) -> PyResult<Node> {
         let py = self.read.py();
-        if let Some(cache) = &self.cache {
-            if let Some(node) = cache.try_borrow()?.node(key.as_bytes()) {
-                return Ok(node.clone());
-            }
+        if let Some(cache) = &self.cache
+            && let Some(node) = cache.try_borrow()?.node(key.as_bytes())
+        {
+            return Ok(node.clone());
         }
         let node = self.read.call1((PyBytes::new(py, key.as_bytes()),))?;
         Ok(node.cast::<PyBytes>().map_err(|_| Irregular::new_err(()))?.as_bytes().into())
@@ -144,10 +144,11 @@ impl Pass<'_> {
         let first_move = self.moves.len();
         let changed = (0..slots.len()).filter(|slot| changed >> slot & 1 == 1);
         self.moves.extend(changed.map(|slot| (child_of(key, slot), before[slot], slots[slot])));
-        if self.deletes && slots.iter().all(|child| child.1 != BRANCH) {
-            if let Some(pairs) = self.pairs_below(key, &slots, first_bucket)? {
-                return self.collapse(key, &slots, &pairs, first_bucket, first_move).map(Some);
-            }
+        if self.deletes
+            && slots.iter().all(|child| child.1 != BRANCH)
+            && let Some(pairs) = self.pairs_below(key, &slots, first_bucket)?
+        {
+            return self.collapse(key, &slots, &pairs, first_bucket, first_move).map(Some);
         }
         self.put_branch(key, &slots).map(Some)
     }
@@ -302,14 +303,14 @@ fn children(key: &Place, slots: &Slots) -> impl Iterator<Item = (Place, Child)> 
 }
 
 fn nibble(path: &[u8], depth: usize) -> usize {
-    usize::from(if depth % 2 == 0 { path[depth / 2] >> 4 } else { path[depth / 2] & 15 })
+    usize::from(if depth.is_multiple_of(2) { path[depth / 2] >> 4 } else { path[depth / 2] & 15 })
 }
 
 fn pairs_in(node: &[u8]) -> PyResult<Vec<&Pair>> {
     let body = node.strip_prefix(BUCKET_HEAD).unwrap_or_default();
     let mut pairs: Vec<&Pair> = Vec::with_capacity(BUCKET_KEYS_MAX);
     pairs.extend(body.chunks(PAIR_BYTES).filter_map(|pair| <&Pair>::try_from(pair).ok()));
-    regular((1..=BUCKET_KEYS_MAX).contains(&pairs.len()) && body.len() % PAIR_BYTES == 0)?;
+    regular((1..=BUCKET_KEYS_MAX).contains(&pairs.len()) && body.len().is_multiple_of(PAIR_BYTES))?;
     regular(pairs.is_sorted_by(|one, next| order(*one, *next).is_lt()))?;
     Ok(pairs)
 }

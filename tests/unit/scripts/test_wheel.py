@@ -20,7 +20,7 @@ PYPROJECT = """
 [project]
 name = "consilium"
 version = "1"
-requires-python = ">=3.11"
+requires-python = ">=3.14"
 [tool.hatch.build.targets.wheel.hooks.custom]
 path = "scripts/tooling/distribution/wheel_hook.py"
 """
@@ -80,7 +80,7 @@ def wheel_of(project):
 @needs_compiled
 def test_the_wheel_has_the_extension_unless_it_is_switched_off(project) -> None:
     assert build_wheel(project, WORKING).returncode == 0
-    assert wheel_of(project) == (["cp311", "abi3"], True)
+    assert wheel_of(project) == (["cp314", "abi3"], True)
     assert build_wheel(project, WORKING, "0").returncode == 0
     assert wheel_of(project) == (["py3", "none"], False)
 
