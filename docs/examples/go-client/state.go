@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math/bits"
+	"slices"
 )
 
 type stateStatement struct {
@@ -81,8 +82,8 @@ func (s stateStatement) root(keyHash []byte) []byte {
 	} else if len(s.steps) == 0 {
 		return taggedHash("consilium/state-empty/1")
 	}
-	for depth := len(s.steps) - 1; depth >= 0; depth-- {
-		step, slotBit := s.steps[depth], uint16(1)<<nibble(keyHash, depth)
+	for depth, step := range slices.Backward(s.steps) {
+		slotBit := uint16(1) << nibble(keyHash, depth)
 		if (step.bitmap&slotBit != 0) != (node != nil) || len(step.siblings) != 32*bits.OnesCount16(step.bitmap&^slotBit) {
 			return nil
 		}
