@@ -8,8 +8,6 @@ evidence. A faulty validator can choose any view number, so nothing is indexed o
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
-
 from consilium.consensus.evidence import (
     Evidence,
     Quote,
@@ -30,19 +28,17 @@ from consilium.consensus.messages import (
 from consilium.ledger.block import Block, CommitCertificate, Seal
 from consilium.ledger.validators import ValidatorSet
 
-_M = TypeVar("_M", PrePrepare, Prepare, Commit, ViewChange)
 
-
-class Tally(Generic[_M]):
+class Tally[M: (PrePrepare, Prepare, Commit, ViewChange)]:
     """One kind of vote at one height."""
 
     __slots__ = ("_validators", "_votes")
 
     def __init__(self, validators: ValidatorSet) -> None:
         self._validators = validators
-        self._votes: list[dict[int, _M]] = [{} for _ in validators.keys]
+        self._votes: list[dict[int, M]] = [{} for _ in validators.keys]
 
-    def add(self, vote: _M) -> Evidence | None:
+    def add(self, vote: M) -> Evidence | None:
         """Count a verified vote once. Return evidence if it conflicts with its sender's earlier vote in this view."""
         index = self._validators.index(vote.sender)
         if index is None:
@@ -56,11 +52,11 @@ class Tally(Generic[_M]):
             del votes_by_view[min(votes_by_view)]
         return None
 
-    def in_view(self, view: int) -> list[tuple[int, _M]]:
+    def in_view(self, view: int) -> list[tuple[int, M]]:
         """Return the votes of a view, each paired with its validator's index, in index order."""
         return [(index, votes[view]) for index, votes in enumerate(self._votes) if view in votes]
 
-    def vote_of(self, index: int, view: int) -> _M | None:
+    def vote_of(self, index: int, view: int) -> M | None:
         """Return this validator's vote in this view, or None."""
         return self._votes[index].get(view)
 
@@ -68,7 +64,7 @@ class Tally(Generic[_M]):
         """Return the highest view of each validator that has voted."""
         return [max(votes) for votes in self._votes if votes]
 
-    def all_votes(self) -> list[_M]:
+    def all_votes(self) -> list[M]:
         """Return all stored votes, ordered by validator and then by arrival."""
         return [vote for votes in self._votes for vote in votes.values()]
 

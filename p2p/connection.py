@@ -110,7 +110,7 @@ class Connection:
         try:
             async with asyncio.timeout(timeout_s):
                 await self._socket.close()
-        except (TimeoutError, OSError, aiohttp.ClientError):
+        except TimeoutError, OSError, aiohttp.ClientError:
             return  # The connection is already closed.
         finally:
             # aiohttp releases it only after a close that it observed itself.

@@ -58,7 +58,7 @@ class InviteeGate:
             async with asyncio.timeout(VISIT_S):
                 await connection.send(await handler(key, await _receive_frame(connection)))
                 await connection.close()
-        except (TimeoutError, OSError, aiohttp.ClientError, PeerFault, Refused):
+        except TimeoutError, OSError, aiohttp.ClientError, PeerFault, Refused:
             connection.hang_up(reset=False)
         finally:
             self._active_keys.discard(key)

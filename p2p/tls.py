@@ -98,7 +98,7 @@ def certificate_key(certificate: bytes) -> bytes:
         raise PeerFault(f"a certificate of {len(certificate)} bytes; the limit is {CERTIFICATE_BYTES_MAX}")
     try:
         key = x509.load_der_x509_certificate(certificate).public_key()
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise PeerFault("cannot parse the peer's certificate") from None
     if not isinstance(key, Ed25519PublicKey):
         raise PeerFault("the key in the peer's certificate is not Ed25519")

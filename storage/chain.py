@@ -10,7 +10,7 @@ from __future__ import annotations
 import itertools
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -43,7 +43,6 @@ from consilium.storage.trie import PreparedTrie
 
 __all__ = ["ChainStore", "Place", "SeenAt", "Tip", "create_chain"]
 
-_T = TypeVar("_T")
 _leaves_decoder = msgspec.msgpack.Decoder(list[bytes])
 _validators_decoder = msgspec.msgpack.Decoder(list[Validator])
 
@@ -556,7 +555,7 @@ def create_chain(store: KeyValue, block: Block, outcome: Outcome, validators: Va
     return tip
 
 
-def _decode_stored(raw: bytes, value_type: type[_T], bytes_max: int) -> _T:
+def _decode_stored[T](raw: bytes, value_type: type[T], bytes_max: int) -> T:
     """Decode a value from the store. Raises InvariantBroken if it is corrupt."""
     try:
         return codec.decode(raw, value_type, bytes_max)

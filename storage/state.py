@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -56,7 +56,6 @@ One random lookup costs as much as scanning fifty keys.
 
 _MISSING: Final = b"missing"
 _undo_decoder = msgspec.msgpack.Decoder(dict[bytes, bytes | None])
-_T = TypeVar("_T")
 
 
 class StateStore:
@@ -318,9 +317,9 @@ class StateAt:
         return self._state.values_at(keys, self.height)
 
 
-def _read_cached(
-    cache: dict[int, _T], height: int, source: KeyValueReader, read: Callable[[int, KeyValueReader], _T]
-) -> _T:
+def _read_cached[T](
+    cache: dict[int, T], height: int, source: KeyValueReader, read: Callable[[int, KeyValueReader], T]
+) -> T:
     """Read a height's immutable data through a small cache."""
     height_data = cache.get(height)
     if height_data is None:

@@ -181,7 +181,7 @@ class TrieStore:
         """Cache the buckets that lie entirely within a run of state rows."""
         if self.root is None or not paths:
             return
-        pairs = list(map(bytes.__add__, paths, VALUE_TAG.digests(values)))
+        pairs = list(map(bytes.__add__, paths, VALUE_TAG.digests(values), strict=True))
         buckets: dict[bytes, bytes] = {}
         pending_nodes = [(trie_nodes.ROOT_KEY, self.root, 0, len(paths))]
         while pending_nodes:

@@ -32,7 +32,7 @@ def is_alive(port: int) -> bool:
                 connection.request("GET", "/livez")
                 if connection.getresponse().status == http.HTTPStatus.OK:
                     return True
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 continue
             finally:
                 connection.close()

@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import cache
 from itertools import chain, groupby
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 import msgspec
 import sqlalchemy as sa
@@ -53,7 +53,6 @@ COUNTS_EVERY_MS: Final = 5_000
 Change: TypeAlias = tuple[str, dict[str, Any], bool]
 """A table's name, a row's values, and whether the row exists. A deleted row has only its primary key."""
 
-_T = TypeVar("_T")
 _IDLE_POSITION: Final = sa.select(POSITION.c.segment).where(
     ~POSITION.c.has_gap, ~sa.exists(sa.select(CHANGES.c.source))
 )
@@ -431,7 +430,7 @@ class JournalReader:
                 f"the journal's segments {first_number} to {last_number} are missing"
             )
 
-    def _read(self, object_name: str, object_type: type[_T]) -> _T | None:
+    def _read[T](self, object_name: str, object_type: type[T]) -> T | None:
         return self.repository.read_intact(object_name, object_type, self.damage)
 
 

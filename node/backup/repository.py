@@ -13,7 +13,7 @@ import re
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from enum import IntEnum
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -37,7 +37,6 @@ _HEADER: Final = MAGIC + bytes((VERSION,))
 _BODY_START: Final = len(_HEADER) + 64
 _TAG: Final = Tag("consilium/backup-object/1")
 _MANIFEST_NAME: Final = re.compile(rf"{MANIFESTS}/([0-9]{{1,18}})")
-_T = TypeVar("_T")
 
 
 class Section(IntEnum):
@@ -140,7 +139,7 @@ class Repository:
         self.target.put(name, _HEADER + self._signing.sign(_digest_to_sign(name, body)) + body)
         self.written_bytes += _BODY_START + len(body)
 
-    def read(self, name: str, object_type: type[_T]) -> _T:
+    def read[T](self, name: str, object_type: type[T]) -> T:
         """Return an object. Raises Refused `backup.missing` or `backup.damaged`."""
         raw = self.target.get(name)
         if raw is None:
@@ -155,7 +154,7 @@ class Repository:
             raise Refused("backup.damaged", f"{name} in {self.target} does not match its signature")
         return msgspec.msgpack.decode(body, type=object_type)
 
-    def read_intact(self, name: str, object_type: type[_T], damage: dict[str, str]) -> _T | None:
+    def read_intact[T](self, name: str, object_type: type[T], damage: dict[str, str]) -> T | None:
         """Return an object. If it is damaged or missing, add the error to `damage` and return None."""
         try:
             return self.read(name, object_type)
@@ -169,7 +168,7 @@ class Repository:
         """Encode a value, and encrypt it to the recovery key."""
         return self.keys.encrypt(encode(value))
 
-    def unseal(self, ciphertext: bytes, value_type: type[_T]) -> _T:
+    def unseal[T](self, ciphertext: bytes, value_type: type[T]) -> T:
         """Decrypt and decode the output of `seal`. This needs the recovery key."""
         return msgspec.msgpack.decode(self.keys.decrypt(ciphertext), type=value_type)
 

@@ -41,7 +41,7 @@ class StaffListCopy:
             if file_version == self._file_version:
                 return
             content = read_bounded(self._path, FILE_BYTES_MAX)
-        except (OSError, Refused):
+        except OSError, Refused:
             return
         if content != self._content():
             with self._database.write() as transaction:

@@ -251,7 +251,7 @@ class EnvelopeTransfer:
             with ThreadPoolExecutor(REMOTE_CHECKS_AT_ONCE) as pool:
                 intact_digests = set(compress(digests, pool.map(check, digests, cumulative_sizes)))
         else:
-            intact_digests = set(compress(digests, map(check, digests, cumulative_sizes)))
+            intact_digests = set(compress(digests, map(check, digests, cumulative_sizes, strict=True)))
         for digest in digests:
             if digest not in intact_digests and not self._needs_repair(digest):
                 self._suspect(digest)

@@ -243,7 +243,7 @@ class ReceiptCustodian:
                     return [
                         codec.decode(raw, Newest, NEWEST_BYTES_MAX) for raw in await request_newest(nonce)
                     ]
-            except (Refused, TimeoutError):
+            except Refused, TimeoutError:
                 return []
 
         responses_by_validator: dict[bytes, Newest] = {}
@@ -284,7 +284,7 @@ class ReceiptCustodian:
             async with asyncio.timeout(NODE_TIMEOUT_S):
                 raw = await node.state_receipt(key, None, self._since)
             return self._verify_state_receipt(raw, key)[0]
-        except (Refused, TimeoutError):
+        except Refused, TimeoutError:
             return None
 
     async def _fetch_value(self, key: bytes, at_header: Header) -> bytes | None:

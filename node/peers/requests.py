@@ -12,7 +12,7 @@ import secrets
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -32,21 +32,18 @@ class PeerRequest(codec.Wire, frozen=True):
     nonce: codec.Bytes16
 
 
-_Ask = TypeVar("_Ask", bound=PeerRequest)
-
-
 @dataclass(frozen=True)
-class RequestFormat(Generic[_Ask]):
+class RequestFormat[Ask: PeerRequest]:
     """The types, kinds and size limits of a request and its response, whose fields are `nonce` and `sealed`."""
 
-    request: type[_Ask]
+    request: type[Ask]
     request_kind: int
     response: type[Any]
     response_kind: int
     limits: Mapping[int, int]
 
 
-class PeerRequests(Generic[_Ask]):
+class PeerRequests[Ask: PeerRequest]:
     """Sends and serves peer requests of one type.
 
     `handler` handles incoming ones, and declines by returning None or raising Refused. `total_max` limits
@@ -55,9 +52,9 @@ class PeerRequests(Generic[_Ask]):
 
     def __init__(
         self,
-        wire_format: RequestFormat[_Ask],
+        wire_format: RequestFormat[Ask],
         peers: Peers,
-        handler: Callable[[bytes, _Ask], Awaitable[bytes | None]],
+        handler: Callable[[bytes, Ask], Awaitable[bytes | None]],
         *,
         total_max: int,
         per_peer_max: int,
@@ -68,13 +65,13 @@ class PeerRequests(Generic[_Ask]):
         self._total_max = total_max
         self._per_peer_max = per_peer_max
         self._outstanding: dict[bytes, tuple[bytes, asyncio.Future[bytes | None]]] = {}
-        self._incoming: asyncio.Queue[tuple[bytes, _Ask]] = asyncio.Queue(total_max)
+        self._incoming: asyncio.Queue[tuple[bytes, Ask]] = asyncio.Queue(total_max)
         self._incoming_counts: Counter[bytes] = Counter()
         """The number of pending incoming requests per peer."""
         self._semaphores: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
         """The semaphore that limits outgoing requests to each peer."""
 
-    async def put(self, peer: bytes, request: _Ask, timeout_s: float) -> bytes | None:
+    async def put(self, peer: bytes, request: Ask, timeout_s: float) -> bytes | None:
         """Send a request to a peer. Return None if it declines or times out."""
         semaphore = self._semaphores.get(peer)
         if semaphore is None:
@@ -112,7 +109,7 @@ class PeerRequests(Generic[_Ask]):
         if reply_future is not None and recipient == peer and not reply_future.done():
             reply_future.set_result(response.sealed)
 
-    async def _serve(self, peer: bytes, request: _Ask) -> None:
+    async def _serve(self, peer: bytes, request: Ask) -> None:
         try:
             response_body = await self._handler(peer, request)
         except Refused:

@@ -140,7 +140,7 @@ def private_methods(
 
 
 async def _public_status(context: Context, params: Any) -> Any:
-    status = context.api.status() | {"jobs": []}
+    status: dict[str, Any] = context.api.status() | {"jobs": []}
     for section in (name for name in COUNTING_SECTIONS if status.get(name)):
         status[section] = {
             name: value

@@ -10,7 +10,7 @@ import asyncio
 import threading
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 import msgspec
 
@@ -62,8 +62,6 @@ NETWORK_SECTIONS: Final = ("validators", "rules", "recovery", "sync", "shared_ca
 OWN_SECTIONS: Final = ("backup", "failing", "jobs", "listeners", "wallet")
 """The parts of the status that only the member's operator sees."""
 ISSUANCES_MAX: Final = 1_000
-
-_T = TypeVar("_T")
 
 
 class RemoteApi:
@@ -183,12 +181,12 @@ class RemoteApi:
         params = {"institution": institution.hex(), "sealed": sealed}
         return (await self.pass_on("institutions.ask", params, PassedValue)).sealed
 
-    async def pass_on(self, method: str, params: dict[str, Any], result_type: type[_T]) -> _T:
+    async def pass_on[T](self, method: str, params: dict[str, Any], result_type: type[T]) -> T:
         """Send a call to one listener after another, without the member's token."""
         validators = self._validators
         timeout_s = METHODS[method].timeout_s if METHODS[method].waits else CALL_TIMEOUT_S
 
-        async def ask(listener: Listener) -> _T:
+        async def ask(listener: Listener) -> T:
             await validators.catch_up(listener)
             return await validators.call(listener, method, params, result_type, timeout_s)
 

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consilium.client.rpc import remote_members, values
 from consilium.client.rpc.results import Committed, EventAt, Submission, committed_of, submission_of
@@ -25,8 +25,6 @@ PROOFS_AT_ONCE: Final = 16
 STREAM_PAGE: Final = 128
 BLOCKING_TIMEOUT_S: Final = 60.0
 
-_T = TypeVar("_T")
-
 
 class RemoteLedger:
     """The ledger as a remote member may see it. Methods raise Refused `rpc.*`, `portal.unauthorised` or `remote.*`."""
@@ -37,7 +35,7 @@ class RemoteLedger:
         self._proof_slots = asyncio.Semaphore(PROOFS_AT_ONCE)
         self._loop = asyncio.get_running_loop()
 
-    def blocking(self, work: Coroutine[Any, Any, _T]) -> _T:
+    def blocking[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run work on the event loop, and wait for it. Only another thread may call this."""
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:
@@ -50,9 +48,9 @@ class RemoteLedger:
         """Implement `ledger.state.StateReader` for the services that run in threads."""
         return self.blocking(self.state(key))[0]
 
-    async def ask_all(
-        self, method: str, params: dict[str, Any], result_type: type[_T], *, needs_two: bool = False
-    ) -> _T:
+    async def ask_all[T](
+        self, method: str, params: dict[str, Any], result_type: type[T], *, needs_two: bool = False
+    ) -> T:
         """Call a method that needs the member's token, and return the answer on which the listeners agree."""
         validators = self.validators
         return await validators.agreed(

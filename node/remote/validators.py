@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from consilium.client.rpc import transport, values
 from consilium.client.rpc.client import UNUSED_KEY
@@ -32,8 +32,6 @@ CATCH_UP: Final = Retry(first_s=0.05, max_s=0.4, within_s=3.0)
 """How long a listener may take to reach a block that another has shown."""
 HEADERS_REMEMBERED_MAX: Final = 256
 LOST_CODES: Final = frozenset({"rpc.unreachable", "rpc.shutting_down", "rpc.remote_error", "rpc.behind"})
-
-_T = TypeVar("_T")
 
 
 class Tip(NamedTuple):
@@ -100,14 +98,14 @@ class Validators:
         signature = key.sign(token_digest(self._genesis.chain_id, key.public, time_ms))
         return {**params, "token": f"{key.public.hex()}.{time_ms}.{signature.hex()}"}
 
-    async def call(
+    async def call[T](
         self,
         listener: Listener,
         method: str,
         params: dict[str, Any],
-        result_type: type[_T],
+        result_type: type[T],
         timeout_s: float = CALL_TIMEOUT_S,
-    ) -> _T:
+    ) -> T:
         """Call one listener once. Raises its error, or Refused `rpc.unreachable`."""
         request_id, body = transport.request(method, params)
         try:
@@ -155,7 +153,7 @@ class Validators:
         working_listeners = [listener for listener in self.listeners if not listener.problem]
         return sorted(working_listeners or self.listeners, key=lambda listener: listener.tip, reverse=True)
 
-    async def first(self, ask: Callable[[Listener], Awaitable[_T]]) -> _T:
+    async def first[T](self, ask: Callable[[Listener], Awaitable[T]]) -> T:
         """Ask the listeners in turn until one succeeds, because a refusal has no proof. Raises the best refusal."""
         refusals: list[Refused] = []
         for listener in self.usable():
@@ -165,9 +163,9 @@ class Validators:
                 refusals.append(refusal)
         raise best_refusal(refusals)
 
-    async def each(self, ask: Callable[[Listener], Awaitable[_T]]) -> list[_T]:
+    async def each[T](self, ask: Callable[[Listener], Awaitable[T]]) -> list[T]:
         """Ask every working listener, and return the results. Raises the best refusal if there are none."""
-        results: list[_T] = []
+        results: list[T] = []
         refusals: list[Refused] = []
 
         async def ask_when_current(listener: Listener) -> None:
@@ -182,7 +180,7 @@ class Validators:
             raise best_refusal(refusals)
         return results
 
-    async def agreed(self, ask: Callable[[Listener], Awaitable[_T]], *, needs_two: bool = False) -> _T:
+    async def agreed[T](self, ask: Callable[[Listener], Awaitable[T]], *, needs_two: bool = False) -> T:
         """Return the answer of most listeners. With `needs_two`, the answer of a single listener never counts.
 
         Raises Refused `remote.disagreement`, and as `each`.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 import msgspec
 
@@ -35,8 +35,6 @@ from consilium.node.rpc.dispatch import (
 READS_MAX: Final = 3
 """The number of attempts to read a document at a single height, in case a block arrives between reads."""
 
-_W = TypeVar("_W", bound=codec.Wire)
-
 
 class ResolveParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     did: Annotated[str, msgspec.Meta(min_length=1, max_length=DID_METHOD_CHARS_MAX)]
@@ -68,7 +66,7 @@ class _StateReader:
         self._api = api
         self.heights: set[int] = set()
 
-    async def value(self, slot: Slot[_W], part: bytes) -> _W | None:
+    async def value[W: codec.Wire](self, slot: Slot[W], part: bytes) -> W | None:
         raw, height = await self._api.state(slot.key(part))
         self.heights.add(height)
         return None if raw is None else slot.decode(raw)

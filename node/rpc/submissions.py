@@ -85,7 +85,7 @@ class Submissions:
             role_refusals = [await self._role_refusal(verification) for verification in verifications]
         finally:
             self._checking -= len(accepted_transactions)
-        submissions = list(map(self._admit, verifications, role_refusals))
+        submissions = list(map(self._admit, verifications, role_refusals, strict=True))
         if overflow_count := len(transactions) - len(accepted_transactions):
             submissions += [
                 self._reject(

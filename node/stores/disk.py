@@ -235,7 +235,7 @@ def _check_authorities(path: Path) -> None:
     certificates_pem = read_edited(path, AUTHORITIES_BYTES_MAX).decode("ascii", "replace")
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=certificates_pem)
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         raise Refused("config.invalid_value", f"{path}: [s3] ca_file: expected PEM certificates") from None
 
 

@@ -77,6 +77,6 @@ def _load(folder: Path, chain_id: bytes) -> Milestone | None:
     """Return this network's milestone, or None if the file is missing or damaged, so that the node writes a new one."""
     try:
         milestone = msgspec.json.decode(read_bounded(folder / FILE, FILE_BYTES_MAX), type=Milestone)
-    except (Refused, msgspec.DecodeError, UnicodeDecodeError):
+    except Refused, msgspec.DecodeError, UnicodeDecodeError:
         return None
     return milestone if milestone.chain_id == chain_id.hex() else None

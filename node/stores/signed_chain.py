@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
@@ -35,10 +35,7 @@ class SignedEntry(Protocol):
     def signature(self) -> bytes: ...
 
 
-_E = TypeVar("_E", bound=Wire)
-
-
-def with_log_position(entry: _E, institution: bytes, sequence: int, previous_hash: bytes) -> _E:
+def with_log_position[E: Wire](entry: E, institution: bytes, sequence: int, previous_hash: bytes) -> E:
     """Return the entry with its institution, sequence number and predecessor hash set."""
     return msgspec.structs.replace(entry, institution=institution, sequence=sequence, previous=previous_hash)
 

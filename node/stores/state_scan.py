@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from consilium.runtime.clock import thread_cpu_s
 from consilium.storage.chain import ChainStore
@@ -22,12 +22,11 @@ REST_FACTOR: Final = 30
 
 Row = tuple[bytes, bytes, bytes]
 """Key hash, key, value."""
-_T = TypeVar("_T")
 
 
-async def search(chain: ChainStore, select_matches: Callable[[Iterator[Row]], Iterable[_T]]) -> list[_T]:
+async def search[T](chain: ChainStore, select_matches: Callable[[Iterator[Row]], Iterable[T]]) -> list[T]:
     """Apply `select_matches` to each page of state rows in a thread, and return all results."""
-    matches: list[_T] = []
+    matches: list[T] = []
 
     def read(after: bytes) -> tuple[bytes | None, float]:
         began_s = thread_cpu_s()

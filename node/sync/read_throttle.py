@@ -8,14 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, ParamSpec, TypeVar
+from typing import Final
 
 VALIDATORS_AT_ONCE: Final = 2
 REST_SHARE: Final = 2.0
 """The pause after a response, as a multiple of its read time. This limits the reader to a third of a core."""
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 
 class ReadThrottle:
@@ -26,17 +23,17 @@ class ReadThrottle:
         self._validator_slots = asyncio.Semaphore(VALIDATORS_AT_ONCE)
         self._non_validator_lock = asyncio.Lock()
 
-    async def for_validator(self, read: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    async def for_validator[**P, T](self, read: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Read for a validator."""
         async with self._validator_slots:
             return await asyncio.to_thread(read, *args, **kwargs)
 
-    async def for_other(
+    async def for_other[T, **P](
         self,
-        send_response: Callable[[_T], object],
-        read: Callable[_P, _T],
-        *args: _P.args,
-        **kwargs: _P.kwargs,
+        send_response: Callable[[T], object],
+        read: Callable[P, T],
+        *args: P.args,
+        **kwargs: P.kwargs,
     ) -> None:
         """Read for a non-validator, pass the result to `send_response`, and pause."""
         async with self._non_validator_lock:

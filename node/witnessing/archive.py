@@ -69,7 +69,7 @@ class Archive:
         raw = read_bounded(self._folder / entry.file_name, FILE_BYTES_MAX)
         try:
             return msgspec.json.decode(raw, type=Publication)
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             raise Refused(
                 "witness.malformed", f"the stored checkpoint {entry.file_name} is damaged"
             ) from None

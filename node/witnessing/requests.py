@@ -104,7 +104,7 @@ class Requests:
             raise Refused(
                 "witness.unreachable", f"the proxy answered with HTTP status {error.status}"
             ) from None
-        except (aiohttp.ClientResponseError, aiohttp.ClientPayloadError):
+        except aiohttp.ClientResponseError, aiohttp.ClientPayloadError:
             raise Refused("witness.malformed", "the response is not valid HTTP") from None
         except (aiohttp.ClientError, ValueError) as error:
             raise Refused("witness.unreachable", f"the connection failed ({type(error).__name__})") from None

@@ -75,7 +75,7 @@ class StorageCipher:
         try:
             subkey = self._subkeys.get(name := stored[:_NONCE_START]) or self._derive(name)
             return subkey.decrypt(stored[_NONCE_START:HEADER_BYTES], stored[HEADER_BYTES:], location)
-        except (InvalidTag, KeyError, ValueError):
+        except InvalidTag, KeyError, ValueError:
             return None
 
     def decrypt_unverified(self, location: bytes, stored: bytes) -> bytes:

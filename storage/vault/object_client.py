@@ -17,7 +17,7 @@ from concurrent.futures import CancelledError
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, Literal, TypeVar, cast
+from typing import Any, Final, Literal, cast
 from urllib.parse import urlsplit
 
 from consilium.ledger.errors import Refused
@@ -45,8 +45,7 @@ HINTS: Final = {
     "SSLError": "the store's certificate has an unknown issuer or another name: see [s3] ca_file",
 }
 
-_T = TypeVar("_T")
-Request = Callable[[Any], Awaitable[_T]]
+type Request[T] = Callable[[Any], Awaitable[T]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +142,7 @@ class ObjectClient:
         """The reason why the last request failed, or an empty string."""
         return self._problem
 
-    def wait(self, coroutine: Coroutine[Any, Any, _T]) -> _T:
+    def wait[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the client's loop, and block until it finishes or the client is closed."""
         if self._is_interrupted:
             coroutine.close()
@@ -153,21 +152,21 @@ class ObjectClient:
         except CancelledError:
             raise Refused("vault.unavailable", "the object store was closed") from None
 
-    async def ask(self, request: Request[_T], *, moved_bytes: int = 0, timeout_s: float | None = None) -> _T:
+    async def ask[T](self, request: Request[T], *, moved_bytes: int = 0, timeout_s: float | None = None) -> T:
         """Make a request with botocore's client.
 
         Raises Refused `vault.unavailable`, immediately if the store is known to be down.
         """
-        return cast(_T, await self.find(request, frozenset(), moved_bytes=moved_bytes, timeout_s=timeout_s))
+        return cast(T, await self.find(request, frozenset(), moved_bytes=moved_bytes, timeout_s=timeout_s))
 
-    async def find(
+    async def find[T](
         self,
-        request: Request[_T],
+        request: Request[T],
         none_for: frozenset[str],
         *,
         moved_bytes: int = 0,
         timeout_s: float | None = None,
-    ) -> _T | None:
+    ) -> T | None:
         """Like `ask`, but return None if the store's error code is in `none_for`."""
         if self._is_unreachable:
             raise Refused("vault.unavailable", self._problem)
@@ -175,7 +174,7 @@ class ObjectClient:
             request, none_for, (timeout_s or SILENCE_MAX_S) + moved_bytes / BYTES_PER_S_MIN
         )
 
-    async def _attempt(self, request: Request[_T], none_for: frozenset[str], timeout_s: float) -> _T | None:
+    async def _attempt[T](self, request: Request[T], none_for: frozenset[str], timeout_s: float) -> T | None:
         try:
             async with asyncio.timeout(timeout_s):
                 response = await request(self._s3)

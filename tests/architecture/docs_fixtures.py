@@ -30,7 +30,7 @@ def project_files() -> list[Path]:
     command = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "-z"]
     try:
         listed = subprocess.run(command, cwd=PROJECT, capture_output=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip("this is no git checkout: what belongs to the project cannot be told")
     paths = [PROJECT / name for name in listed.decode().split("\0") if name]
     return [path for path in paths if path.is_file() and not path.is_symlink()]

@@ -215,7 +215,7 @@ class Recovery:
         if raw not in self._revealed:
             try:
                 value = msgspec.msgpack.decode(raw)
-            except (msgspec.DecodeError, UnicodeDecodeError, TypeError):
+            except msgspec.DecodeError, UnicodeDecodeError, TypeError:
                 plaintexts = self._with_contents(self._open(raw))
             else:
                 plaintexts = set().union(*map(self._reveal, _leaves(value)))

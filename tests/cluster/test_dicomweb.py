@@ -97,7 +97,7 @@ async def check_sample(archive, query, path):
     last_frame = f"{url}/frames/{dataset.get('NumberOfFrames') or 1}"
     try:
         pixels = pydicom.pixels.pixel_array(dataset, index=(dataset.get("NumberOfFrames") or 1) - 1)
-    except (AttributeError, RuntimeError, TypeError, ValueError):
+    except AttributeError, RuntimeError, TypeError, ValueError:
         assert (await archive.get(f"{url}/rendered{query}")).code == "dicom.not_acceptable", name
         return False
     picture = await archive.get(f"{last_frame}/rendered{query}", "image/png")

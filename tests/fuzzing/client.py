@@ -74,7 +74,7 @@ class Client:
         )
         try:
             document = json.loads(content)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return status, None
         if status < 300:
             self.learn(document, request.path.rpartition("/")[2])
@@ -190,7 +190,7 @@ class Client:
         except (http.client.RemoteDisconnected, http.client.IncompleteRead) as error:
             # A reset, unlike an orderly close, means that the server has refused the request before reading it all.
             return 0, repr(error).encode()
-        except (ConnectionResetError, http.client.LineTooLong):
+        except ConnectionResetError, http.client.LineTooLong:
             return 400, b""
         finally:
             connection.close()

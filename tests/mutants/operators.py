@@ -269,8 +269,6 @@ class _Finder(ast.NodeVisitor):
         if isinstance(node.func, ast.Name) and node.func.id in _CALLS:
             other = ast.Name(_CALLS[node.func.id], ast.Load())
             self._expression("call", node, ast.Call(other, node.args, node.keywords))
-        if isinstance(node.func, ast.Name) and node.func.id == "TypeVar":
-            return
         self.generic_visit(node)
 
     def visit_Subscript(self, node: ast.Subscript) -> None:

@@ -76,7 +76,7 @@ def functions(paths: Iterable[str]) -> Offered:
     for path in paths:
         try:
             value = pkgutil.resolve_name(path)
-        except (ImportError, AttributeError):
+        except ImportError, AttributeError:
             continue
         awaited = "await " if inspect.iscoroutinefunction(value) else ""
         found[f"function {awaited}{path}"] = " ".join(_parameters(value)) if callable(value) else ""

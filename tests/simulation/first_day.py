@@ -1062,7 +1062,7 @@ def main(group, *prefixes):
                 try:
                     await scenario(region)
                     failures[scenario.__name__] = None
-                except (AssertionError, HttpRefusal, Refused):
+                except AssertionError, HttpRefusal, Refused:
                     failures[scenario.__name__] = traceback.format_exc()
 
     with (

@@ -302,7 +302,7 @@ def main(scenarios=SCENARIOS, make_region=Region):
             try:
                 await scenario(make_region(world))
                 failures[scenario.__name__] = None
-            except (AssertionError, HttpRefusal, Refused):
+            except AssertionError, HttpRefusal, Refused:
                 failures[scenario.__name__] = traceback.format_exc()
 
     with patch.object(runner._Run, "_live", play):

@@ -391,7 +391,7 @@ def main(*prefixes):
                 try:
                     await scenario(ward)
                     failures[scenario.__name__] = None
-                except (AssertionError, HttpRefusal, Refused, ValueError):
+                except AssertionError, HttpRefusal, Refused, ValueError:
                     failures[scenario.__name__] = traceback.format_exc()
                     await world.network.heal()
 

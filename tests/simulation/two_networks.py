@@ -374,7 +374,7 @@ async def check_care(world):
         try:
             await check(place)
             failures[check.__name__] = None
-        except (AssertionError, Refused):
+        except AssertionError, Refused:
             failures[check.__name__] = traceback.format_exc()
 
     for check in DISCOVERY_CHECKS:  # They need South as an ordinary hospital.

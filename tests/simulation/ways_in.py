@@ -536,7 +536,7 @@ def main(*words):
             try:
                 await case(way(world, NORTH))
                 failures[name] = None
-            except (AssertionError, HttpRefusal, Refused, ValueError):
+            except AssertionError, HttpRefusal, Refused, ValueError:
                 failures[name] = traceback.format_exc(limit=-3)
             print(name, failures[name] or "passed", file=sys.stderr, flush=True)
             for hospital in (NORTH, SOUTH) if "banned" in name else (NORTH,):

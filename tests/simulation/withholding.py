@@ -393,7 +393,7 @@ def main(*words):
             if not words or any(word in scenario.__name__ for word in words):
                 try:
                     failures[scenario.__name__] = await scenario(world)
-                except (AssertionError, Refused):
+                except AssertionError, Refused:
                     failures[scenario.__name__] = traceback.format_exc(limit=-3)
 
     with patch.object(runner._Run, "_live", play):

@@ -9,7 +9,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.custody.peer_messages import REPAIR_BYTES_MAX, REPAIR_FORMAT, RepairAsk
-from consilium.node.custody.resharing.messages import Carried, Reply, Request
+from consilium.node.custody.resharing.messages import Carried, DealReply, HandoverReply, Request, StageReply
 from consilium.node.peers.messages import Kind
 from consilium.node.peers.port import Peers
 from consilium.node.peers.requests import UNSENT, PeerRequests
@@ -42,7 +42,9 @@ class PeerExchange:
         """Return this institution and those with a connected validator."""
         return frozenset([self._institution, *self._node_keys()])
 
-    async def ask(self, institution: bytes, request: Request, reply_type: type[Reply]) -> Reply | None:
+    async def ask[Reply: (DealReply, StageReply, HandoverReply)](
+        self, institution: bytes, request: Request, reply_type: type[Reply]
+    ) -> Reply | None:
         """Return an institution's reply, or None if it gives no valid one in time."""
         try:
             if institution == self._institution:

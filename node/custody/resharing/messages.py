@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final, Protocol, TypeAlias, TypeVar
+from typing import Annotated, Final, Protocol, TypeAlias
 
 import msgspec
 
@@ -105,7 +105,6 @@ class HandoverReply(codec.Wire, frozen=True):
 
 
 Request: TypeAlias = DealRequest | StageRequest | HandoverRequest
-Reply = TypeVar("Reply", DealReply, StageReply, HandoverReply)
 
 
 class Carried(codec.Wire, frozen=True):
@@ -121,6 +120,8 @@ class Exchange(Protocol):
         """Return the institutions that can be asked now."""
         ...
 
-    async def ask(self, institution: bytes, request: Request, reply_type: type[Reply]) -> Reply | None:
+    async def ask[Reply: (DealReply, StageReply, HandoverReply)](
+        self, institution: bytes, request: Request, reply_type: type[Reply]
+    ) -> Reply | None:
         """Return an institution's reply, or None if it gives no valid one in time."""
         ...

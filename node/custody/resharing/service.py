@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 import structlog
 
@@ -68,7 +68,6 @@ STUCK_S: Final = 2 * MEMBER_TIMEOUT_S
 """How long an item may occupy a full backlog."""
 
 _log = structlog.get_logger("consilium.repair")
-_K = TypeVar("_K")
 _Batches = list[tuple[Plan, dict[Step, records.Epoch]]]
 
 
@@ -367,7 +366,7 @@ class Repair:
         )
 
 
-def _due_keys(tasks: Mapping[_K, Task], count: int) -> list[_K]:
+def _due_keys[K](tasks: Mapping[K, Task], count: int) -> list[K]:
     """Return the keys of a random sample of the due repairs, so that custodians with the same backlog rarely duplicate
     work.
     """
@@ -376,7 +375,7 @@ def _due_keys(tasks: Mapping[_K, Task], count: int) -> list[_K]:
     return random.sample(due_keys, min(count, len(due_keys)))
 
 
-def _rotated(tasks: dict[_K, Task], count: int = 128) -> list[_K]:
+def _rotated[K](tasks: dict[K, Task], count: int = 128) -> list[K]:
     """Move the first `count` repairs to the end of the backlog, and return their keys."""
     first_keys = list(islice(tasks, count))
     for key in first_keys:

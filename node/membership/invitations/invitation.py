@@ -107,7 +107,7 @@ def read_invitation(path: Path, now_ms: int | None = None) -> Invitation:
         invitation = decode_json(raw, Invitation)
         is_intact = invitation.format == FORMAT and _checksum(invitation) == invitation.check
         is_intact = is_intact and any(peer.key == invitation.host for peer in invitation.nodes)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, ValueError, Refused):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError, ValueError, Refused:
         is_intact = False
     if not is_intact:
         raise Refused("invitation.damaged", f"{path}: {len(raw)} bytes")
@@ -128,7 +128,7 @@ def _other_format(raw: bytes) -> str | None:
     """Return the file's format if it is another Consilium type, such as `consilium-card/1`."""
     try:
         file_format = msgspec.json.decode(raw, type=_Formatted).format
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
     return None if file_format.startswith(_KIND) or not file_format.startswith("consilium-") else file_format
 

@@ -149,5 +149,5 @@ async def _status(config: Config) -> dict[str, Any]:
         async with asyncio.timeout(STATUS_S):
             async with RpcClient(rpc_url(config), own_token(config), tls=own_tls(config)) as rpc:
                 return await rpc.status()
-    except (Refused, TimeoutError):
+    except Refused, TimeoutError:
         return {}

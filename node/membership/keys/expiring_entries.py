@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from consilium.contracts.erasure.erasure_types import ERASURES, REQUESTED, ErasureAsked
 from consilium.contracts.kernel import keys
@@ -20,7 +20,6 @@ from consilium.storage.events import EVENT_INDEX_LAST, Place
 EVENTS_PER_PAGE: Final = 1_000
 
 _NEW_ENTRIES: Final = Query((ISSUED.name, REQUESTED.name))
-_T = TypeVar("_T")
 
 
 class ExpiringEntries:
@@ -33,7 +32,7 @@ class ExpiringEntries:
         self._height: int | None = None
         """The block up to which the keys are complete, or None before the first scan has finished."""
 
-    async def search(self, tip_ms: int, select_matches: Callable[[Iterator[Row]], Iterable[_T]]) -> list[_T]:
+    async def search[T](self, tip_ms: int, select_matches: Callable[[Iterator[Row]], Iterable[T]]) -> list[T]:
         """Apply `select_matches` to the entries' current rows in a thread. The rows have no key hashes."""
         height = self._chain.tip.height
         if self._height is None or not await self._follow_events(Place(self._height, EVENT_INDEX_LAST)):

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 from consilium.client.certified_state import CertifiedState
 from consilium.client.linking.accounts import as_patient
@@ -40,8 +40,6 @@ PATIENTS_AT_ONCE: Final = 16
 """The number of concurrent renewals. Each makes one relayed call to each custodian at a time."""
 PATIENTS_LISTED_MAX: Final = 100
 LOCK_TIMEOUT_S: Final = 1.0
-
-_T = TypeVar("_T")
 
 
 @dataclass(slots=True)
@@ -154,15 +152,15 @@ class _RenewalRun:
     progress: Callable[[Outcome], None]
     outcome: Outcome = field(default_factory=Outcome)
 
-    async def each(
+    async def each[T](
         self,
-        pages: AsyncIterator[Sequence[_T]],
-        patient_of: Callable[[_T], bytes],
-        renew: Callable[[_T], Awaitable[str | None]],
+        pages: AsyncIterator[Sequence[T]],
+        patient_of: Callable[[T], bytes],
+        renew: Callable[[T], Awaitable[str | None]],
     ) -> None:
         """Renew patients concurrently. One patient's failure is recorded and does not stop the others."""
 
-        async def attempt(patient_input: _T) -> None:
+        async def attempt(patient_input: T) -> None:
             try:
                 if (outcome_name := await renew(patient_input)) is not None:
                     self.outcome.counts[outcome_name] += 1
@@ -362,7 +360,7 @@ async def _replaced_ms(session: Session, identity_id: bytes) -> int | None:
     return await CertifiedState(session.rpc).judge(lambda state: key_history.replaced_ms(state, identity_id))
 
 
-async def _in_pages(items: Iterable[_T]) -> AsyncIterator[Sequence[_T]]:
+async def _in_pages[T](items: Iterable[T]) -> AsyncIterator[Sequence[T]]:
     """Read a blocking iterable in a thread, PATIENTS_AT_ONCE items at a time."""
     iterator = iter(items)
     while page := await asyncio.to_thread(lambda: list(islice(iterator, PATIENTS_AT_ONCE))):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import structlog
 
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 QUESTION_AGE_MS_MAX: Final = 5 * 60 * 1000
 """The maximum clock difference between the requester and the node."""
 
-_T = TypeVar("_T")
 _log = structlog.get_logger("consilium.node")
 
 
@@ -47,7 +46,7 @@ class Requests:
             raise Refused("patients.disabled")
         return self.wallet
 
-    def with_database(self, work: Callable[[Database], _T]) -> _T:
+    def with_database[T](self, work: Callable[[Database], T]) -> T:
         """Call a function with the database. Other institutions learn only the code of a failure. This blocks."""
         if self.database is None:
             raise Refused("patients.disabled")

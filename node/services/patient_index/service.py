@@ -11,7 +11,7 @@ import asyncio
 import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consilium.client.crypto import tagging
 from consilium.client.crypto.release import Partial
@@ -37,8 +37,6 @@ if TYPE_CHECKING:
     from consilium.node.services.patient_index.directory import Directory
 
 CARDS_MAX: Final = 4_096
-
-_T = TypeVar("_T")
 
 
 class _InstalledKey(NamedTuple):
@@ -197,7 +195,7 @@ class PatientIndexService:
             return False
         return self._database.was_created or (self._folder / LEGACY_INDEX_FILE).exists()
 
-    def _with_directory(self, work: Callable[[Directory], _T]) -> _T:
+    def _with_directory[T](self, work: Callable[[Directory], T]) -> T:
         from consilium.node.services.patient_index.directory import Directory
 
         return self.requests.with_database(lambda database: work(Directory(database)))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from nacl.utils import random
 
@@ -36,8 +36,6 @@ UNUSED_KEPT_MS: Final = 7 * DAY_MS
 tag.
 """
 SWEEP_INTERVAL_MS: Final = 60 * 60 * 1000
-
-_T = TypeVar("_T")
 
 
 class EnrolmentTagService:
@@ -107,7 +105,7 @@ class EnrolmentTagService:
 
     # Blocking helpers
 
-    def _with_table(self, work: Callable[[TagTable], _T]) -> _T:
+    def _with_table[T](self, work: Callable[[TagTable], T]) -> T:
         from consilium.node.services.patient_index.tag_table import TagTable
 
         return self._requests.with_database(lambda database: work(TagTable(database)))

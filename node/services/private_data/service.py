@@ -17,7 +17,7 @@ import asyncio
 import threading
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 from consilium.client.rpc.private_data_calls import (
     CHECK_BYTES,
@@ -62,7 +62,6 @@ the readers.
 READ_AT_ONCE: Final = 4
 """The number of concurrent read batches, because an object store is slow but parallel."""
 
-_T = TypeVar("_T")
 _Right = Callable[[LetterKind, StateReader, bytes, bytes, int], bool]
 """A permission check on private data: `LetterKind.may_read`, or `LetterKind.may_try` for a reader who needs a passcode.
 """
@@ -165,13 +164,13 @@ class PrivateDataService:
             _StoreRequest(digest, copy.data, institution, copy.object_key if copy.is_bound else b"")
         )
 
-    async def _check_when_referenced(self, check: Callable[[], _T]) -> _T:
+    async def _check_when_referenced[T](self, check: Callable[[], T]) -> T:
         """Run a check, and retry it after each block while the state does not yet reference the data."""
         deadline_s = asyncio.get_running_loop().time() + REFERENCE_WAIT_S
         while True:
             next_block = self._next_block()
             try:
-                check_result: _T = await self._check_executor.submit(check)
+                check_result: T = await self._check_executor.submit(check)
             except Refused as refusal:
                 if refusal.code != "letters.not_named":
                     raise

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from consilium.contracts.people import identity
 from consilium.ledger.errors import Refused
@@ -23,15 +23,13 @@ PAIRINGS_MAX: Final = 256
 PAIRINGS_PER_HOST_MAX: Final = 4
 """If a host opens more channels, its oldest one closes."""
 
-_C = TypeVar("_C")
-
 
 @dataclass(frozen=True, slots=True)
-class _Pairing(Generic[_C]):
+class _Pairing[C]:
     host: bytes
     host_key: bytes
     until_ms: int
-    channel: _C
+    channel: C
 
 
 def host_of(state: StateReader, key: bytes, time_ms: int) -> bytes | None:
@@ -51,14 +49,14 @@ def require_staff(state: StateReader, host: bytes) -> None:
         raise Refused("rooms.unknown", "only a staff member's pairing channel has relays")
 
 
-class Pairings(Generic[_C]):
+class Pairings[C]:
     """The open pairing channels. They have their own limit, so that they cannot displace video visits."""
 
-    def __init__(self, new_channel: Callable[[], _C]) -> None:
+    def __init__(self, new_channel: Callable[[], C]) -> None:
         self._new_channel = new_channel
-        self._pairings_by_name: dict[bytes, _Pairing[_C]] = {}
+        self._pairings_by_name: dict[bytes, _Pairing[C]] = {}
 
-    def enter(self, channel_name: bytes, key: bytes, opener: bytes | None, now_ms: int) -> tuple[_C, int]:
+    def enter(self, channel_name: bytes, key: bytes, opener: bytes | None, now_ms: int) -> tuple[C, int]:
         """Return a channel and the key's participant index. `opener` is the identity that may create the channel.
 
         Raises Refused `rooms.unknown`, `rooms.not_yours` or `rooms.full`.

@@ -113,7 +113,7 @@ class ReleaseCheck:
         try:
             async with asyncio.timeout(NEEDED_ANSWER_S if fallback is None else OPTIONAL_ANSWER_S):
                 answer = await self._ask(reader, key, purpose, institution)
-        except (Refused, TimeoutError):
+        except Refused, TimeoutError:
             if fallback is None:
                 raise Refused("rpc.busy", "your institution's node did not confirm your roles") from None
             answer = fallback

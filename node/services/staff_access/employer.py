@@ -172,7 +172,7 @@ class Employer:
         try:
             async with asyncio.timeout(QUERY_S if (practitioner, key) in self._last_known else FIRST_QUERY_S):
                 self._last_known[practitioner, key] = await self._queries.run(self._load, practitioner, key)
-        except (Refused, TimeoutError):
+        except Refused, TimeoutError:
             return self._last_known.get((practitioner, key))
         return self._last_known[practitioner, key]
 

@@ -169,8 +169,8 @@ def _generate(folder: Path, arguments: argparse.Namespace) -> None:
                 (folder / f"patient-{seed:07}.json").write_bytes(raw)
                 continue
             resources = [entry["resource"] for entry in json.loads(raw)["entry"]]
-            for resource in resources:
-                resource_type, line = resource["resourceType"], json.dumps(resource)
+            for record in resources:
+                resource_type, line = record["resourceType"], json.dumps(record)
                 for target in resources:
                     line = line.replace(
                         f"urn:uuid:{target['id']}", f"{target['resourceType']}/{target['id']}"

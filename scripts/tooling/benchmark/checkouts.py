@@ -95,7 +95,7 @@ def run_in_turns(checkouts: Mapping[str, Path], program: Path, *arguments: objec
     return figures
 
 
-def _turns(checkout: Path, program: Path, arguments: Sequence[object]) -> Generator[str, None, None]:
+def _turns(checkout: Path, program: Path, arguments: Sequence[object]) -> Generator[str]:
     """Yield an empty string whenever the program pauses, and finally its last line."""
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join((str(checkout / "src"), str(checkout)))}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)

@@ -34,7 +34,7 @@ BATCH_SIZE: Final = 100
 """The number of claims or readings after which the journal is shipped."""
 START_MS: Final = 20_000 * home.DAY_MS
 
-Workload: TypeAlias = Callable[[Database, int], AsyncGenerator[None, None]]
+Workload: TypeAlias = Callable[[Database, int], AsyncGenerator[None]]
 """Yields after its set-up, and then after each batch."""
 
 
@@ -97,7 +97,7 @@ def _shipper(folder: Path, database: Database) -> Shipper:
     )
 
 
-async def _store_claims(database: Database, count: int) -> AsyncGenerator[None, None]:
+async def _store_claims(database: Database, count: int) -> AsyncGenerator[None]:
     async with ClaimsDatabase(database) as store:
         await store.keep_cover(claims.COVER)
         yield
@@ -107,7 +107,7 @@ async def _store_claims(database: Database, count: int) -> AsyncGenerator[None, 
             yield
 
 
-async def _store_readings(database: Database, count: int) -> AsyncGenerator[None, None]:
+async def _store_readings(database: Database, count: int) -> AsyncGenerator[None]:
     """Store batches with one reading from each patient's device."""
     async with DeviceDatabase(database) as store:
         await store.owner(claims.CLINIC)

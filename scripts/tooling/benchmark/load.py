@@ -109,7 +109,7 @@ class Client:
                         is_awaiting_reply = False
                         if self._tally.record(due_s, message.data, request.count):
                             await asyncio.sleep(REFUSAL_PAUSE_S)
-            except (aiohttp.ClientError, OSError):
+            except aiohttp.ClientError, OSError:
                 self._tally.lost += is_awaiting_reply  # a failed reconnection is not a lost call
                 await asyncio.sleep(RECONNECT_S)
 

@@ -152,7 +152,9 @@ class _History:
         compartments = [sorted(os.urandom(ID_BYTES) for _ in CLASSES) for _ in patients]
         general_ids = [compartment_ids[0] for compartment_ids in compartments]
         self._enrol(author, "patient", patients)
-        self._commit(zip(patients, map(self._account_setup, patients, compartments), strict=True))
+        self._commit(
+            zip(patients, map(self._account_setup, patients, compartments, strict=True), strict=True)
+        )
         self._commit([(author, [self._segment(compartment_id) for compartment_id in general_ids])])
         requests = [
             operation("access.request", AccessRequest(None, [compartment_id], "TREAT", os.urandom(32)))

@@ -288,7 +288,7 @@ async def _status(cluster: LocalCluster, index: int) -> dict[str, Any] | None:
     try:
         async with RpcClient(node.url(), node.token(), timeout_s=5) as client:
             return dict(await client.status())
-    except (Refused, OSError):
+    except Refused, OSError:
         return None
 
 

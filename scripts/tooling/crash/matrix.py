@@ -217,7 +217,7 @@ class Matrix:
         try:
             await self._fleet.wait_healthy(victim_index)
             await self._fleet.cluster.wait_height(await self._fleet.head(), [victim_index], HALT_TIMEOUT_S)
-        except (Refused, TimeoutError):
+        except Refused, TimeoutError:
             status = await self._fleet.wait_death(victim_index, HALT_TIMEOUT_S)
             await self._check_detection(
                 victim_index, cycle_kind, f"{flipped_bit}: status {status}", status, log_offset, vote_count

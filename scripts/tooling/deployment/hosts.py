@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from scripts.tooling.deployment import relay
 from scripts.tooling.deployment.guide import Command
@@ -41,8 +41,6 @@ COMMAND_TIMEOUT_S: Final = 300
 WAIT_TIMEOUT_S: Final = 300
 POLL_INTERVAL_S: Final = 1.0
 
-_T = TypeVar("_T")
-
 
 class DeploymentFailed(Exception):
     """A step did not have the result that the manual promises."""
@@ -62,7 +60,7 @@ def wait_until(condition: Callable[[], object], description: str) -> None:
         time.sleep(POLL_INTERVAL_S)
 
 
-def concurrently(task: Callable[[_T], object], items: Iterable[_T]) -> None:
+def concurrently[T](task: Callable[[T], object], items: Iterable[T]) -> None:
     """Run a task for all items at once, as the operators of different institutions would."""
     with ThreadPoolExecutor() as threads:
         list(threads.map(task, items))

@@ -45,7 +45,7 @@ def _compile(path: Path) -> None:
     cache_path = _cache_path(path)
     try:
         source_hash, code = rewrite._rewrite_test(path, None)
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return
     cache_path.parent.mkdir(exist_ok=True)
     rewrite._write_pyc(None, code, source_hash, cache_path)

@@ -6,7 +6,6 @@ The list holds their ids, so no search is needed. A read costs one request for t
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from consilium.client.certified_state import CertifiedState
 from consilium.client.session import Session
@@ -15,21 +14,19 @@ from consilium.contracts.kernel.operation import Slot
 from consilium.ledger import codec
 from consilium.ledger.state import StateReader
 
-_W = TypeVar("_W", bound=codec.Wire)
-
 
 @dataclass(frozen=True, slots=True)
-class Standing(Generic[_W]):
+class Standing[W: codec.Wire]:
     """An active state object with its id and the block time (exclusive) at which it leaves the list."""
 
     id: bytes
     until_ms: int
-    thing: _W
+    thing: W
 
 
-async def standing(
-    session: Session, listed: ExpiringList, things: Slot[_W], *key: bytes
-) -> list[Standing[_W]]:
+async def standing[W: codec.Wire](
+    session: Session, listed: ExpiringList, things: Slot[W], *key: bytes
+) -> list[Standing[W]]:
     """Return the objects that are currently in an expiring list, oldest first, omitting those deleted from state.
 
     Args:
@@ -41,7 +38,7 @@ async def standing(
     time_ms = await session.tip_ms()
     list_key = key or (session.identity,)
 
-    def read_active(state: StateReader) -> list[Standing[_W]]:
+    def read_active(state: StateReader) -> list[Standing[W]]:
         pairs = [
             (list_entry, things.get(state, list_entry.id))
             for list_entry in listed.standing(state, time_ms, *list_key)

@@ -94,7 +94,7 @@ async def read_person_chart(
                 )
                 opened_records, is_complete = await _read_records(session, account, record_entries, scope)
                 links = await linking.found(session, opened_records)
-        except (Refused, TimeoutError):
+        except Refused, TimeoutError:
             if account == patient:
                 raise
             return None
@@ -366,7 +366,7 @@ def _names(node: Node | None) -> dict[bytes, str]:
 def _decoded(payload: bytes) -> dict[str, Any]:
     try:
         return msgspec.json.decode(payload, type=dict[str, Any])
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # The record is a document or a file.
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:  # The record is a document or a file.
         return {}
 
 

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final, TypeVar
+from typing import Final
 
 from consilium.client.operations.records import records
 from consilium.client.session import Session
@@ -15,8 +15,6 @@ from consilium.client.wallet import Wallet
 PATIENT: Final = "Ada Example"
 SECOND_PATIENT: Final = "Ben Example"
 DOCTOR: Final = "Dr Lee"
-
-_Store = TypeVar("_Store")
 
 
 def acting_as(institution: Session, wallet: Wallet) -> Session:
@@ -48,9 +46,9 @@ async def practitioner(institution: Session, name: str = DOCTOR) -> Wallet:
 
 
 @asynccontextmanager
-async def temporary_stores(
-    open_store: Callable[[Path], AbstractAsyncContextManager[_Store]], count: int
-) -> AsyncIterator[list[_Store]]:
+async def temporary_stores[Store](
+    open_store: Callable[[Path], AbstractAsyncContextManager[Store]], count: int
+) -> AsyncIterator[list[Store]]:
     """Open `count` empty stores, each in its own file. Close and delete them afterwards."""
     async with AsyncExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory()))

@@ -91,7 +91,7 @@ def _read_entry_points(path: str) -> Iterator[tuple[str, str]]:
     try:
         with open(path, encoding="utf-8", errors="replace") as file:
             lines = [line.strip() for line in file]
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return
     except OSError as error:
         raise Refused("application.broken", f"cannot read {path}: {error.strerror}") from None

@@ -13,7 +13,7 @@ every start-up, so it imports the types in its signatures only for type checkers
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from consilium.appkit import plugins
 from consilium.ledger.errors import Refused
@@ -35,10 +35,8 @@ if TYPE_CHECKING:
     from consilium.ledger.crypto import SigningKey
     from consilium.ledger.state import StateReader
 
-_Function = TypeVar("_Function", bound=Callable[..., object])
 
-
-class Hook(Generic[_Function]):
+class Hook[Function: Callable[..., object]]:
     """A function that some applications provide and others call. The type argument is its signature.
 
     Attributes:
@@ -51,7 +49,7 @@ class Hook(Generic[_Function]):
     def __repr__(self) -> str:
         return f"Hook({self.name!r})"
 
-    def implement(self, function: _Function) -> _Function:
+    def implement(self, function: Function) -> Function:
         """Decorate a provider, so that a type checker compares it with the hook's signature.
 
         Raises:
@@ -63,7 +61,7 @@ class Hook(Generic[_Function]):
             )
         return function
 
-    def providers(self) -> Iterator[_Function]:
+    def providers(self) -> Iterator[Function]:
         """Yield each installed application's implementation, in the order of the applications' names.
 
         Raises:
@@ -71,7 +69,7 @@ class Hook(Generic[_Function]):
         """
         return plugins.providers(self.name)
 
-    def provider(self) -> _Function:
+    def provider(self) -> Function:
         """Return the first implementation.
 
         Raises:

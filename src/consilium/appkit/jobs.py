@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from consilium.runtime.retry import Retry
 
@@ -23,8 +23,6 @@ if TYPE_CHECKING:
 
 RETRY_SOON: Final = Retry(first_s=1.0, max_s=10.0)
 ITEM_TIMEOUT_S: Final = 60.0
-
-_Item = TypeVar("_Item")
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,18 +54,18 @@ class JobItems:
 
         await item_loop.forget_failures(self.context.database, self.name)
 
-    async def for_each(
+    async def for_each[Item](
         self,
-        items: Iterable[_Item],
-        handle: Callable[[_Item], Awaitable[object]],
-        identify: Callable[[_Item], ItemId],
+        items: Iterable[Item],
+        handle: Callable[[Item], Awaitable[object]],
+        identify: Callable[[Item], ItemId],
         *,
         is_complete: bool = True,
         items_at_once: int = 1,
         timeout_s: float = ITEM_TIMEOUT_S,
         retry: Retry | Callable[[BaseException], Retry] = RETRY_SOON,
         delay_s_max: float | None = None,
-        discard: Callable[[_Item], Awaitable[object]] | None = None,
+        discard: Callable[[Item], Awaitable[object]] | None = None,
     ) -> int:
         """Handle items, store each failure, and return how many have succeeded. Raises Refused during an outage.
 

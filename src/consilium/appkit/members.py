@@ -9,7 +9,7 @@ functions are the ones of `database.member_notices`, and `add_to_inbox` is `data
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -53,8 +53,6 @@ __all__ = [
 
 STORES: Final = ("consilium.database.member_notices", "consilium.database.inbox")
 """The modules to list in the `after` of a `StoreSchema` whose transactions call these functions."""
-
-_Findings = TypeVar("_Findings")
 
 
 class Origin(NamedTuple):
@@ -118,14 +116,14 @@ async def newest_corrections(session: Session, patient: bytes) -> list[tuple[Cor
     ]
 
 
-def corrections_follower(
+def corrections_follower[Findings](
     context: JobContext,
     name: str,
     load_bookmark: Callable[[DatabaseTransaction], str | None],
     save_bookmark: Callable[[DatabaseTransaction, str], object],
-    find: Callable[[Corrected], Awaitable[_Findings]],
-    apply: Callable[[DatabaseTransaction, _Findings], object],
-) -> Follower[_Findings]:
+    find: Callable[[Corrected], Awaitable[Findings]],
+    apply: Callable[[DatabaseTransaction, Findings], object],
+) -> Follower[Findings]:
     """Return a `Follower` of the corrections that the institution makes from now on. A job calls its `run_once`."""
 
     def correction_of(event: Event) -> Corrected:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
     from consilium.appkit.patient_logins import PatientLogins
@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from consilium.client.rpc import Committed
     from consilium.client.session import Keep, Session
     from consilium.database import Database
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +140,7 @@ class Context(JobContext, Protocol):
     def stable_secret(self, name: str) -> bytes:
         """Return 32 unpredictable bytes that are the same in each retry. Derive new ids and keys from them."""
 
-    async def once(self, step: str, perform: Callable[[Keep], Awaitable[_T]]) -> _T | Committed:
+    async def once[T](self, step: str, perform: Callable[[Keep], Awaitable[T]]) -> T | Committed:
         """Submit one ledger transaction through the outbox, so that it takes effect once across all retries.
 
         `perform` must pass its argument on as `keep=`. If an earlier attempt's transaction for this `step` has

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -39,8 +39,6 @@ _LABELS: Final = {
 }
 _TEXT_ELEMENTS: Final = ("description", "display", "disposition", "text", "valueString")
 
-_T = TypeVar("_T")
-
 
 def categories_of(*documents: bytes) -> frozenset[int]:
     """Return the sensitive categories of FHIR documents in JSON, from their labels, codes and texts. This blocks.
@@ -59,7 +57,7 @@ def categories_of(*documents: bytes) -> frozenset[int]:
                 # The classifier ignores the texts of administrative resources, such as a claim's diagnoses.
                 for text in map(element.get, _TEXT_ELEMENTS):
                     categories |= categories_in(text) if isinstance(text, str) else set()
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             return UNCLASSIFIED
     return frozenset(categories - {classes.GENERAL})
 
@@ -75,13 +73,13 @@ def security_labels(categories: Collection[int]) -> list[dict[str, str]]:
     return [{"system": f"{_CODE_SYSTEMS}/v3-Confidentiality", "code": level}, *labels]
 
 
-async def readable(
+async def readable[T](
     context: Context | Desk,
-    items: Sequence[_T],
-    patient_of: Callable[[_T], bytes | None],
-    categorize: Callable[[_T], Collection[int]],
+    items: Sequence[T],
+    patient_of: Callable[[T], bytes | None],
+    categorize: Callable[[T], Collection[int]],
     resource_type: str | None = None,
-) -> list[_T]:
+) -> list[T]:
     """Return the items that the caller may see, in order. An item without a patient is kept.
 
     `categorize` runs in a thread, and only for patients from whom some category is withheld. If the items correspond to
@@ -92,7 +90,7 @@ async def readable(
     if not withheld_by_patient:
         return list(items)
 
-    def is_readable(item: _T) -> bool:
+    def is_readable(item: T) -> bool:
         withheld = withheld_by_patient.get(patient_of(item) or b"")
         return not withheld or (classes.GENERAL not in withheld and withheld.isdisjoint(categorize(item)))
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import Change, StateReader
@@ -25,8 +25,6 @@ RULES_AT_ONCE: Final = 128
 """The number of contract functions that `judge_all` runs between two requests to the node. The limit keeps it from
 blocking the event loop.
 """
-
-_T = TypeVar("_T")
 
 
 class StateSource(Protocol):
@@ -115,7 +113,7 @@ class CertifiedState:
         value = self._values_by_key[key] = cached_entry[0]
         return value
 
-    async def judge(self, rule: Callable[[StateReader], _T]) -> _T:
+    async def judge[T](self, rule: Callable[[StateReader], T]) -> T:
         """Run a contract function against certified state, fetching keys as needed, and return its result.
 
         Raises:
@@ -145,11 +143,11 @@ class _GuessedState:
         return self.entries.get(key)
 
 
-async def judge_in_rounds(
+async def judge_in_rounds[T](
     fetch: Callable[[Sequence[bytes]], Awaitable[list[bytes | None]]],
-    rule: Callable[[StateReader], _T],
+    rule: Callable[[StateReader], T],
     entries: dict[bytes, bytes | None] | None = None,
-) -> _T:
+) -> T:
     """Run a contract function like `CertifiedState.judge`, but with one request for all independent keys.
 
     For example, an access decision reads twenty keys, and most of them are absent. Each round assumes that the unknown
@@ -184,13 +182,13 @@ class RepeatedRules:
     def __init__(self) -> None:
         self._keys_by_name: BoundedCache[Hashable, list[bytes]] = BoundedCache(REMEMBERED_MAX)
 
-    async def judge(
+    async def judge[T](
         self,
         fetch: Callable[[Sequence[bytes]], Awaitable[list[bytes | None]]],
-        named_rules: Sequence[tuple[Hashable, Callable[[StateReader], _T]]],
-    ) -> list[_T]:
+        named_rules: Sequence[tuple[Hashable, Callable[[StateReader], T]]],
+    ) -> list[T]:
         """Return the result of each function, in order. Its name identifies it in later calls."""
-        results: list[_T] = []
+        results: list[T] = []
         for start in range(0, len(named_rules), RULES_AT_ONCE):
             batch = named_rules[start : start + RULES_AT_ONCE]
             keys = sorted({key for name, _ in batch for key in self._keys_by_name.get(name, ())})
@@ -198,9 +196,9 @@ class RepeatedRules:
             results += await judge_in_rounds(fetch, partial(self._run, batch), entries)
         return results
 
-    def _run(
-        self, named_rules: Sequence[tuple[Hashable, Callable[[StateReader], _T]]], state: StateReader
-    ) -> list[_T]:
+    def _run[T](
+        self, named_rules: Sequence[tuple[Hashable, Callable[[StateReader], T]]], state: StateReader
+    ) -> list[T]:
         results = []
         for name, rule in named_rules:
             recording = _RecordingState(state)
@@ -233,12 +231,12 @@ class _FetchedState:
         return self.entries[key]
 
 
-async def judge_all(
+async def judge_all[T](
     fetch: Callable[[Sequence[bytes]], Awaitable[list[bytes | None]]],
-    functions: Sequence[Callable[[StateReader], _T]],
-) -> list[_T]:
+    functions: Sequence[Callable[[StateReader], T]],
+) -> list[T]:
     """Run many contract functions like `CertifiedState.judge`, and fetch their keys in batches with `fetch`."""
-    results: dict[int, _T] = {}
+    results: dict[int, T] = {}
     for start in range(0, len(functions), RULES_AT_ONCE):
         state, pending_functions = (
             _FetchedState(),

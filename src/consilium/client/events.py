@@ -152,7 +152,7 @@ class EventCursor:
         page = await self._rpc.events(self.position, limit, self._kinds, self._subject)
         return [event for event in page if event.cursor.height <= height]
 
-    async def follow(self) -> AsyncGenerator[EventAt, None]:
+    async def follow(self) -> AsyncGenerator[EventAt]:
         """Yield each event as soon as it is certified, without end and across lost connections.
 
         Raises:

@@ -29,7 +29,7 @@ def refuse_newer(raw: bytes, what: str, known: str, version: int | None = None) 
     refuse_repeated(raw, what)
     try:
         declared_format = decode_json(raw, _Stated)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return
     name, _, version_text = known.partition("/")
     if version is None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 import msgspec
 
 from consilium.client.custody import institutions
@@ -14,18 +12,16 @@ from consilium.client.session import Session
 from consilium.client.wallet.managed import ManagedWallet
 from consilium.ledger.errors import Refused
 
-_T = TypeVar("_T")
 
-
-async def send(
+async def send[T](
     session: Session,
     institution: bytes,
     method: str,
     patient: bytes,
     body: bytes | msgspec.Struct,
-    result_type: type[_T],
+    result_type: type[T],
     node: RpcClient | None = None,
-) -> _T:
+) -> T:
     """Send a request through `node`, or else through the session's node, and return its result.
 
     Raises:

@@ -121,7 +121,7 @@ class RestrictionCache:
                     async with asyncio.timeout(LOOKUP_TIMEOUT_S):
                         self._last_known = await self._load()
                     self._fresh_until_s = monotonic_s() + FRESH_S
-                except (Refused, TimeoutError):
+                except Refused, TimeoutError:
                     self._fresh_until_s = monotonic_s() + SILENT_DATABASE_S
         return self._last_known
 

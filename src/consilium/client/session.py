@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from nacl.utils import random
 
@@ -72,8 +72,6 @@ ENDED_KEY_RETRY: Final = Retry(first_s=0.25, attempts=20)
 
 Keep = Callable[[Verified[Transaction]], Awaitable[None]]
 """Saves a signed transaction before it is submitted."""
-
-_W = TypeVar("_W", bound=codec.Wire)
 
 
 class RefusedByLedger(Refused):
@@ -391,7 +389,7 @@ class Session:
         await asyncio.sleep(UNDECIDED_S)
         await self.rpc.submit_to_all(raw_transaction)
 
-    async def state(self, slot: Slot[_W], *parts: bytes) -> _W | None:
+    async def state[W: codec.Wire](self, slot: Slot[W], *parts: bytes) -> W | None:
         """Read and decode an entry of certified state.
 
         Args:
@@ -407,7 +405,7 @@ class Session:
         raw, _ = await self.rpc.state(slot.key(*parts))
         return _decoded(slot, raw)
 
-    async def states(self, slot: Slot[_W], parts: Sequence[bytes]) -> list[_W | None]:
+    async def states[W: codec.Wire](self, slot: Slot[W], parts: Sequence[bytes]) -> list[W | None]:
         """Read and decode many state entries of one kind, as `state` does for a single entry. Their keys must consist
         of one part.
 
@@ -559,7 +557,7 @@ def countersignature(
     return registry.operation(managed.COUNTERSIGN, body)
 
 
-def _decoded(slot: Slot[_W], raw: bytes | None) -> _W | None:
+def _decoded[W: codec.Wire](slot: Slot[W], raw: bytes | None) -> W | None:
     try:
         return None if raw is None else slot.decode(raw)
     except Refused as refusal:

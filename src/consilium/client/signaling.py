@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import zlib
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consilium.client.rpc import RpcClient, signaling_calls as rpc
 from consilium.client.rpc.institutions import ask_institution
@@ -28,8 +28,6 @@ TEXT_BYTES_MAX: Final = 64 * 1024
 SEND_ATTEMPTS_MAX: Final = 5
 """The number of send attempts if another tab of the same participant keeps sending newer messages."""
 RAW_DEFLATE_WBITS: Final = -zlib.MAX_WBITS
-
-_T = TypeVar("_T")
 
 
 class Room:
@@ -105,7 +103,7 @@ class Room:
         self._last_received_ms = message.time_ms
         return unpacked(message.text)
 
-    async def _call_host(self, method: str, params: dict[str, Any], result_type: type[_T]) -> _T:
+    async def _call_host[T](self, method: str, params: dict[str, Any], result_type: type[T]) -> T:
         if self._host_institution is None:
             return await self._client.ask(method, params, result_type)
         if self._encryption_key is None:

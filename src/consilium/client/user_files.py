@@ -11,7 +11,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import BinaryIO, Final, TypeVar
+from typing import BinaryIO, Final
 
 import msgspec
 
@@ -31,7 +31,6 @@ _CLI_CODE_BY_CONFIG_CODE: Final = {
 }
 """Maps the error codes for a node's own files to the codes for files given to a command."""
 
-_T = TypeVar("_T")
 PART_SUFFIX: Final = ".part"
 
 
@@ -110,7 +109,7 @@ def read_given(path: Path, bytes_max: int) -> bytes:
         raise Refused(code, refusal.detail) from None
 
 
-def read_json(path: Path, kind: type[_T]) -> _T:
+def read_json[T](path: Path, kind: type[T]) -> T:
     """Read and decode a small JSON file.
 
     Raises Refused `cli.bad_value`, `codec.malformed` (duplicate key) or `config.*` (unreadable).

@@ -62,7 +62,7 @@ def read_status(data_dir: Path) -> BackupStatus:
     """Return the recorded status. A missing or unreadable file means that no backup is known."""
     try:
         return msgspec.json.decode(read_bounded(data_dir / FILE, BYTES_MAX), type=BackupStatus)
-    except (Refused, msgspec.DecodeError):
+    except Refused, msgspec.DecodeError:
         return BackupStatus()
 
 

@@ -42,5 +42,5 @@ def published(folder: Path) -> GatewayAddress | None:
     """Return the address that a gateway has published, or None if the file is missing or invalid."""
     try:
         return msgspec.json.decode(read_bounded(folder / FILE, BYTES_MAX), type=GatewayAddress)
-    except (OSError, Refused, msgspec.DecodeError):
+    except OSError, Refused, msgspec.DecodeError:
         return None

@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import date
 from functools import cache
 from pathlib import Path
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta
@@ -48,8 +48,6 @@ __all__ = [
 
 CONFIG_BYTES_MAX: Final = 256 * 1024
 ENVIRONMENT_PREFIX: Final = "CONSILIUM_"
-
-_T = TypeVar("_T", bound=Section)
 
 
 class _PeersFile(Section, frozen=True):
@@ -212,13 +210,13 @@ def _items_of(text: str) -> Any:
         return [part.strip() for part in text.split(",") if part.strip()]
     try:
         return tomllib.loads(f"items = {text}")["items"]
-    except (tomllib.TOMLDecodeError, RecursionError):
+    except tomllib.TOMLDecodeError, RecursionError:
         raise msgspec.ValidationError('Expected a list such as a,b or ["a", "b"]') from None
 
 
-def _convert(
-    locate: Callable[[str], str], section: str, values: dict[str, Any], section_type: type[_T]
-) -> _T:
+def _convert[T: Section](
+    locate: Callable[[str], str], section: str, values: dict[str, Any], section_type: type[T]
+) -> T:
     """Validate a table as a section. `locate` maps a key's full path to its location, for error messages."""
     known_keys = set(section_type.__struct_fields__)
     prefix = f"[{section}] " if section else ""

@@ -62,7 +62,7 @@ def token_passphrase(config: Config, *, create: bool = False) -> str:
             try:
                 key = _key(session, section.pkcs11_key, create=create)
                 return bytes(key.sign(MESSAGE, mechanism=Mechanism.SHA256_HMAC)).hex()
-            except (FunctionNotSupported, MechanismInvalid):
+            except FunctionNotSupported, MechanismInvalid:
                 raise Refused(
                     "wallet.no_token",
                     f"token `{section.pkcs11_token}` lacks CKM_GENERIC_SECRET_KEY_GEN or CKM_SHA256_HMAC; "

@@ -84,11 +84,11 @@ def _command_output(config: Config) -> str:
         if exit_status == 0 and passphrase:
             return passphrase
         problem = f"exited with status {exit_status}" if exit_status else "printed nothing"
-    except (subprocess.TimeoutExpired, TimeoutError):
+    except subprocess.TimeoutExpired, TimeoutError:
         problem = f"did not finish within {timeout_s} s"
     except OSError as error:
         problem = f"cannot be run: {error.strerror}"
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         problem = f"must print at most {PASSPHRASE_BYTES_MAX} bytes of UTF-8"
     raise Refused("wallet.command_failed", f"{arguments[0]} {problem}")
 

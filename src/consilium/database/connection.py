@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import lru_cache, partial
 from importlib import import_module
 from pathlib import Path
-from typing import Any, Final, Literal, ParamSpec, Self, TypeVar
+from typing import Any, Final, Literal, Self
 
 import sqlalchemy as sa
 
@@ -41,8 +41,6 @@ PATIENT_REFS_CACHED_MAX: Final = 1_024
 LOCK_POLL: Final = Retry(first_s=0.005, max_s=0.1)
 
 _MOVED_TO: Final = IDENTITY.select().with_only_columns(IDENTITY.c.moved_to)
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,53 +165,53 @@ class Database:
         if transaction.scrubs_log:
             self.backend.scrub(DATA_SCRUB_TIMEOUT_S)
 
-    async def run(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    async def run[**P, T](self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a blocking function in the database's threads.
 
         Raises Refused `database.locked` after CALL_TIMEOUT_S, although the function may still finish.
         """
         return await self._calls.run(work, *args, **kwargs)
 
-    async def query(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    async def query[**P, T](self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a function that only reads, as `run` does, but in threads that writers cannot occupy while they wait."""
         return await self._queries.run(work, *args, **kwargs)
 
-    async def query_grouped(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    async def query_grouped[**P, T](self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a lookup of a few rows, as `query` does. Concurrent calls share one thread switch and snapshot."""
-        result: _T = await self._batcher("lookups").call(partial(work, *args, **kwargs))
+        result: T = await self._batcher("lookups").call(partial(work, *args, **kwargs))
         return result
 
-    async def query_shared(self, work: Callable[..., _T], *args: Hashable) -> _T:
+    async def query_shared[T](self, work: Callable[..., T], *args: Hashable) -> T:
         """Run a lookup as `query_grouped` does, but only once for all equal calls in its batch.
 
         For example, concurrent requests with one token need one lookup. Their callers must not change the result.
         """
-        result: _T = await self._batcher("lookups").call(_SharedCall(work, args))
+        result: T = await self._batcher("lookups").call(_SharedCall(work, args))
         return result
 
-    async def read_grouped(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    async def read_grouped[**P, T](self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a read that also computes for about a millisecond.
 
         Calls are batched as in `query_grouped`, but separately, so that they do not delay lookups.
         """
-        result: _T = await self._batcher("reads").call(partial(work, *args, **kwargs))
+        result: T = await self._batcher("reads").call(partial(work, *args, **kwargs))
         return result
 
-    async def compute_grouped(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    async def compute_grouped[**P, T](self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a background computation that only reads.
 
         Calls are batched as in `read_grouped`, but separately and without a time limit, so that they do not delay
         requests.
         """
-        result: _T = await self._batcher("computations").call(partial(work, *args, **kwargs))
+        result: T = await self._batcher("computations").call(partial(work, *args, **kwargs))
         return result
 
-    async def write_grouped(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    async def write_grouped[**P, T](self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a short function in a write transaction that concurrent calls share, and return once that is durable.
 
         If the function raises an exception, only its own changes are undone. The timeout is that of `run`.
         """
-        result: _T = await self._batcher("writes").call(partial(work, *args, **kwargs))
+        result: T = await self._batcher("writes").call(partial(work, *args, **kwargs))
         return result
 
     def _batcher(

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from typing import ParamSpec, Protocol, TypeVar
+from typing import Protocol
 
 from consilium.database.schema import StoreSchema
 from consilium.database.transaction import BaseTransaction, DatabaseResources
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 
 class DatabasePort(DatabaseResources, Protocol):
@@ -19,4 +16,4 @@ class DatabasePort(DatabaseResources, Protocol):
     def prepare(self, schema: StoreSchema) -> None: ...
     def read(self) -> AbstractContextManager[BaseTransaction]: ...
     def write(self) -> AbstractContextManager[BaseTransaction]: ...
-    async def run(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T: ...
+    async def run[**P, T](self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T: ...

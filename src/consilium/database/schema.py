@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import sqlalchemy as sa
 
@@ -15,10 +15,9 @@ if TYPE_CHECKING:
     from consilium.database.transaction_port import TransactionPort
 
     # Every hook receives a `DatabaseTransaction`. This module cannot name that type, whose database prepares schemas.
-    _Transaction = TypeVar("_Transaction", bound=TransactionPort)
-    Migration: TypeAlias = Callable[[Operations, _Transaction], None]
-    ErasureHook: TypeAlias = Callable[[_Transaction, bytes], None]
-    RestoreHook: TypeAlias = Callable[[_Transaction, bool], list[str]]
+    type Migration[T: TransactionPort] = Callable[[Operations, T], None]
+    type ErasureHook[T: TransactionPort] = Callable[[T, bytes], None]
+    type RestoreHook[T: TransactionPort] = Callable[[T, bool], list[str]]
 
 PATIENT: Final = "patient"
 """The name of the column that assigns a row to a patient."""
@@ -151,12 +150,12 @@ class StoreSchema:
             sa.Index(f"ix_{table.name}_{PATIENT}", table.c[PATIENT])
         return table
 
-    def migration(self, step: Migration[_Transaction]) -> Migration[_Transaction]:
+    def migration[T: TransactionPort](self, step: Migration[T]) -> Migration[T]:
         """Register the next migration, which receives Alembic's operations. Never change or remove a released one."""
         self.migrations.append(step)
         return step
 
-    def before_erasure(self, hook: ErasureHook[_Transaction]) -> ErasureHook[_Transaction]:
+    def before_erasure[T: TransactionPort](self, hook: ErasureHook[T]) -> ErasureHook[T]:
         """Register a function that receives the id of a patient whose rows are about to be deleted.
 
         It must be idempotent. Use it to correct totals, and to delete rows that have no patient column.
@@ -164,7 +163,7 @@ class StoreSchema:
         self.erasure_hooks.append(hook)
         return hook
 
-    def before_any_erasure(self, hook: ErasureHook[_Transaction]) -> ErasureHook[_Transaction]:
+    def before_any_erasure[T: TransactionPort](self, hook: ErasureHook[T]) -> ErasureHook[T]:
         """Register a function like `before_erasure` does, but run it even if a retention rule keeps the store.
 
         Use it to correct the totals of a table that is not `retainable`.
@@ -172,7 +171,7 @@ class StoreSchema:
         self.unconditional_erasure_hooks.append(hook)
         return hook
 
-    def after_restore(self, hook: RestoreHook[_Transaction]) -> RestoreHook[_Transaction]:
+    def after_restore[T: TransactionPort](self, hook: RestoreHook[T]) -> RestoreHook[T]:
         """Register a function that runs after a restore, and returns sentences for the operator.
 
         Its second argument says whether the journal was replayed. If not, changes since the backup are unknown.

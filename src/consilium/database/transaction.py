@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, lru_cache
-from typing import TYPE_CHECKING, Any, Final, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self
 
 import msgspec
 import sqlalchemy as sa
@@ -31,7 +31,6 @@ CACHED_KEYS_MAX: Final = 4_096
 CACHED_INSERTS_MAX: Final = 1_024
 STREAM_PAGE_ROWS: Final = 500
 
-_T = TypeVar("_T")
 _COUNTER: Final = sa.select(COUNTERS.c.value).where(COUNTERS.c.name == sa.bindparam("name"))
 
 
@@ -265,7 +264,7 @@ class BaseTransaction:
         """Encode a value as MessagePack, and encrypt it as `encrypt` does."""
         return self.encrypt(patient, msgspec.msgpack.encode(value))
 
-    def unpack(self, ciphertext: bytes, kind: type[_T]) -> _T:
+    def unpack[T](self, ciphertext: bytes, kind: type[T]) -> T:
         """Decrypt and decode the result of `pack`. Raises Refused `database.erased` or `database.damaged`."""
         try:
             return codec.decode_trusted(self.decrypt(ciphertext), kind)

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol, TypeAlias
 
 import sqlalchemy as sa
 
 from consilium.database.keys import Key, KeyStore, PatientRef
 
 Values: TypeAlias = Mapping[str, Any] | Sequence[Mapping[str, Any]]
-_T = TypeVar("_T")
 
 
 class DatabaseKeys(Protocol):
@@ -36,4 +35,4 @@ class TransactionPort(Protocol):
     def encrypt(self, patient: PatientRef | None, plaintext: bytes) -> bytes: ...
     def decrypt(self, ciphertext: bytes) -> bytes: ...
     def pack(self, patient: PatientRef | None, value: object) -> bytes: ...
-    def unpack(self, ciphertext: bytes, kind: type[_T]) -> _T: ...
+    def unpack[T](self, ciphertext: bytes, kind: type[T]) -> T: ...

@@ -31,5 +31,5 @@ def refuse_repeated(raw: bytes, what: str) -> None:
 
     try:
         json.loads(raw, object_pairs_hook=check_members)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return

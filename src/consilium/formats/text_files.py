@@ -55,6 +55,6 @@ def json_keys(path: Path, bytes_max: int) -> set[str]:
         raw = file.read(bytes_max + 1)
     try:
         value = json.loads(decode(raw)) if len(raw) <= bytes_max else None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return set()
     return {key.strip().casefold() for key in value} if isinstance(value, dict) else set()

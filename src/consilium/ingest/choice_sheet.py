@@ -140,7 +140,7 @@ def _time_ms(text: str, zone: tzinfo, now_ms: int) -> int:
     try:
         timestamp = dates.parse(iso_text.replace(" ", "T", 1))
         time_ms = dates.to_ms(timestamp.start, zone)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         timestamp = None
     if timestamp is None or timestamp.precision in ("year", "month"):
         raise ValueError(f"expected a date such as 2024-03-01 or 1.3.2024, not {text[:40]!r}")

@@ -155,7 +155,7 @@ def _resources_in(original: bytes) -> Iterator[tuple[str, str]]:
     """Yield the reference and the canonical content of each resource in a FHIR Bundle, or of a single resource."""
     try:
         document = parse(original)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
     entries = document.get("entry") if document.get("resourceType") == "Bundle" else [{"resource": document}]
     for entry in entries if isinstance(entries, list) else ():

@@ -11,13 +11,11 @@ Source: the MessagePack specification, github.com/msgpack/msgpack/blob/master/sp
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 import msgspec
 
 from consilium.ledger.errors import Refused
-
-_T = TypeVar("_T")
 
 UINT_MAX = 2**63 - 1
 
@@ -47,9 +45,9 @@ def _decoder(value_type: Any) -> msgspec.msgpack.Decoder[Any]:
     return _decoders.setdefault(value_type, msgspec.msgpack.Decoder(value_type, strict=True))
 
 
-def decode_trusted(raw: bytes, value_type: type[_T]) -> _T:
+def decode_trusted[T](raw: bytes, value_type: type[T]) -> T:
     """Decode MessagePack that need not be canonical or bounded. Raises msgspec.DecodeError."""
-    value: _T = (_decoders.get(value_type) or _decoder(value_type)).decode(raw)
+    value: T = (_decoders.get(value_type) or _decoder(value_type)).decode(raw)
     return value
 
 
@@ -58,12 +56,12 @@ def fits(raw: bytes, kind: Any) -> bool:
     decoder = _decoders.get(kind) or _decoder(kind)
     try:
         decoder.decode(raw)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return False
     return True
 
 
-def decode(raw: bytes, kind: type[_T], bytes_max: int) -> _T:
+def decode[T](raw: bytes, kind: type[T], bytes_max: int) -> T:
     """Decode exactly one value of `kind` from `raw`.
 
     Raises:
@@ -74,7 +72,7 @@ def decode(raw: bytes, kind: type[_T], bytes_max: int) -> _T:
         raise Refused("codec.oversized", f"{_type_name(kind)} has {len(raw)} bytes; the limit is {bytes_max}")
     decoder = _decoders.get(kind) or _decoder(kind)
     try:
-        value: _T = decoder.decode(raw)
+        value: T = decoder.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise Refused("codec.malformed", f"not a valid {_type_name(kind)}: {error}") from None
     if encode(value) != raw:

@@ -7,7 +7,7 @@ fits in an operation. Everything in it is untrusted, including the state's value
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 
@@ -27,8 +27,6 @@ READS_MAX: Final = 32
 Without the limit, untrusted state could keep the function running, for example with identities that sponsor each other
 in a cycle.
 """
-
-_T = TypeVar("_T")
 
 
 class ChainProof(codec.Wire, frozen=True):
@@ -79,7 +77,7 @@ def verify_header(proof: ChainProof, chain_id: bytes, trusted: ValidatorSet) -> 
     return validator_sets
 
 
-def evaluate(proof: ChainProof, rule: Callable[[StateReader], _T]) -> _T:
+def evaluate[T](proof: ChainProof, rule: Callable[[StateReader], T]) -> T:
     """Run a contract function on the entries of a proof whose header is verified, and return its result.
 
     Raises Refused `receipt.invalid` if an entry is forged, missing or malformed, and the function's own errors.

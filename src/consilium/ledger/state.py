@@ -7,7 +7,7 @@ iteration, so no result can depend on the order of a store, and every answer has
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, Protocol, TypeVar, TypeVarTuple, cast
+from typing import Any, Final, Protocol, cast
 
 from consilium.ledger import compiled
 from consilium.ledger.errors import InvariantBroken
@@ -18,8 +18,6 @@ STATE_VALUE_BYTES_MAX: Final = 64 * 1024
 _UNREAD: Final = b"unread"
 """A sentinel for a key that has not been read. It is compared by identity."""
 
-_Result = TypeVar("_Result")
-_Arguments = TypeVarTuple("_Arguments")
 _Call = tuple[object, ...]
 """A function and its arguments."""
 
@@ -85,16 +83,16 @@ class Overlay:
             value = self._values[key] = self._base.get(key)
         return value
 
-    def recall(
-        self, question: Callable[[StateReader, *_Arguments], _Result], *arguments: *_Arguments
-    ) -> _Result:
+    def recall[Result, *Arguments](
+        self, question: Callable[[StateReader, *Arguments], Result], *arguments: *Arguments
+    ) -> Result:
         """Return `question(self, *arguments)`, memoised until a key that it read changes.
 
         This pays off because a block's transactions usually involve few senders and patients. The function must
         depend only on state and its arguments, and callers must not mutate its result. Exceptions are not cached.
         """
         call = (question, arguments)
-        query_result: _Result = self._memoised_results.get(call, _UNREAD)
+        query_result: Result = self._memoised_results.get(call, _UNREAD)
         if query_result is _UNREAD:
             query_result = self._memoised_results[call] = question(
                 _TrackingReader(self, self._calls_by_key, call), *arguments

@@ -11,7 +11,7 @@ bytes, including the signature.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, Final, Generic, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 
@@ -29,8 +29,6 @@ VALIDITY_MAX_MS: Final = 10 * 60 * 1000
 
 _SIGNING_TAG: Final = Tag("consilium/transaction/1")
 _IDENTITY_TAG: Final = Tag("consilium/identity/1")
-
-_T = TypeVar("_T")
 
 
 def identity_of(key: bytes) -> bytes:
@@ -58,15 +56,15 @@ class Transaction(codec.Wire, frozen=True):
     signature: codec.Bytes64
 
 
-class Verified(Generic[_T]):
+class Verified[T]:
     """A decoded, size-checked value with a verified signature. Only the `verify_*` functions create one."""
 
     __slots__ = ("id", "raw", "value")
 
-    def __init__(self, value: _T, raw: bytes, identifier: Digest, *, _proof: object) -> None:
+    def __init__(self, value: T, raw: bytes, identifier: Digest, *, _proof: object) -> None:
         if _proof is not _PROOF:
             raise TypeError("a Verified value is made by a verify function only")
-        self.value: _T = value
+        self.value: T = value
         self.raw: bytes = raw
         self.id: Digest = identifier
 

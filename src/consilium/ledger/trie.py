@@ -136,7 +136,7 @@ def _run_pass(
                 dict(buckets.items()),
                 codec.decode(moves, dict[bytes, bytes], len(moves)),
             )
-    if any(map(bytes.__ge__, keys, keys[1:])):
+    if any(map(bytes.__ge__, keys, keys[1:], strict=False)):
         raise ValueError("keys are not ascending, or one is changed twice in one update")
     update_pass = _Pass(reader, keys, values)
     descend = (

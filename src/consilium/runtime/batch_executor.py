@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from consilium.ledger.errors import Refused
 from consilium.runtime.threads import OWN_WAITING_MAX, Bulkhead
@@ -16,11 +16,8 @@ from consilium.runtime.threads import OWN_WAITING_MAX, Bulkhead
 BATCH_SIZE_MAX: Final = 64
 """The maximum number of calls in a batch. It bounds latency, because each call waits for its whole batch."""
 
-_In = TypeVar("_In")
-_Out = TypeVar("_Out")
 
-
-class BatchExecutor(Generic[_In, _Out]):
+class BatchExecutor[In, Out]:
     """Batches concurrent requests to `work`, which returns one result or `Refused` per request, in order.
 
     At most `concurrency` batches run at a time, in the thread pool named `pool_name` (`runtime.threads`). If too many
@@ -31,7 +28,7 @@ class BatchExecutor(Generic[_In, _Out]):
         self,
         pool_name: str,
         busy_code: str,
-        work: Callable[[Sequence[_In]], Sequence[_Out | Refused]],
+        work: Callable[[Sequence[In]], Sequence[Out | Refused]],
         *,
         concurrency: int = 1,
     ) -> None:
@@ -40,11 +37,11 @@ class BatchExecutor(Generic[_In, _Out]):
         self._busy_code = busy_code
         self._work = work
         self._concurrency = concurrency
-        self._waiting: list[tuple[_In, asyncio.Future[_Out]]] = []
+        self._waiting: list[tuple[In, asyncio.Future[Out]]] = []
         self._running: set[asyncio.Task[None]] = set()
         self._active_count = 0
 
-    async def submit(self, request: _In) -> _Out:
+    async def submit(self, request: In) -> Out:
         """Submit a request and return its result.
 
         Raises:
@@ -55,7 +52,7 @@ class BatchExecutor(Generic[_In, _Out]):
             raise Refused(
                 self._busy_code, f"{OWN_WAITING_MAX} requests are already waiting for the {self._pool_name}"
             )
-        future: asyncio.Future[_Out] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[Out] = asyncio.get_running_loop().create_future()
         self._waiting.append((request, future))
         if self._active_count < self._concurrency:
             self._active_count += 1
@@ -93,9 +90,9 @@ class BatchExecutor(Generic[_In, _Out]):
                     future.set_result(outcome)
 
 
-def call_each(calls: Sequence[Callable[[], _Out]]) -> list[_Out | Refused]:
+def call_each[Out](calls: Sequence[Callable[[], Out]]) -> list[Out | Refused]:
     """A `work` function for `BatchExecutor` that runs each callable and returns its result or its `Refused`."""
-    outcomes: list[_Out | Refused] = []
+    outcomes: list[Out | Refused] = []
     for call in calls:
         try:
             outcomes.append(call())

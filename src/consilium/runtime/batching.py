@@ -9,18 +9,15 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from consilium.ledger.errors import Refused
 from consilium.runtime import held_locks
 
 WAITING_CALLS_MAX: Final = 4_096
 
-_I = TypeVar("_I")
-_O = TypeVar("_O")
 
-
-class Batcher(Generic[_I, _O]):
+class Batcher[I, O]:
     """Runs one batch at a time, in the order of the calls. Use it from one event loop.
 
     A batch works under the locks of all its callers (`held_locks`).
@@ -32,20 +29,20 @@ class Batcher(Generic[_I, _O]):
     """
 
     def __init__(
-        self, work: Callable[[list[_I]], Awaitable[Sequence[_O | Exception]]], size_max: int, busy_code: str
+        self, work: Callable[[list[I]], Awaitable[Sequence[O | Exception]]], size_max: int, busy_code: str
     ) -> None:
         self._work = work
         self._size_max = size_max
         self._busy_code = busy_code
-        self._waiting: deque[tuple[_I, asyncio.Future[_O], tuple[held_locks.Hold, ...]]] = deque()
+        self._waiting: deque[tuple[I, asyncio.Future[O], tuple[held_locks.Hold, ...]]] = deque()
         self._caller_count = 0
         self._task: asyncio.Task[None] | None = None
 
-    async def call(self, item: _I) -> _O:
+    async def call(self, item: I) -> O:
         """Add an item to the next batch, and return its result. If the caller is cancelled, the item may still run."""
         if len(self._waiting) >= WAITING_CALLS_MAX:
             raise Refused(self._busy_code, f"{WAITING_CALLS_MAX} calls are already waiting")
-        future: asyncio.Future[_O] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[O] = asyncio.get_running_loop().create_future()
         self._waiting.append((item, future, held_locks.current()))
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._run(), name="batcher")
@@ -63,11 +60,11 @@ class Batcher(Generic[_I, _O]):
         while self._waiting:
             dequeued_calls = (self._waiting.popleft() for _ in range(min(len(self._waiting), self._size_max)))
             batch = [(item, future, holds) for item, future, holds in dequeued_calls if not future.done()]
-            outcomes: Sequence[_O | BaseException]
+            outcomes: Sequence[O | BaseException]
             try:
                 with held_locks.on_behalf_of([hold for _, _, holds in batch for hold in holds]):
                     outcomes = await self._work([item for item, _, _ in batch]) if batch else ()
-            except (asyncio.CancelledError, GeneratorExit):
+            except asyncio.CancelledError, GeneratorExit:
                 for _, future, _ in batch:
                     future.cancel()
                 raise
@@ -92,9 +89,9 @@ class SharedThread:
             lambda calls: asyncio.to_thread(lambda: list(map(_outcome, calls))), size_max, busy_code
         )
 
-    async def run(self, work: Callable[[], _O]) -> _O:
+    async def run[O](self, work: Callable[[], O]) -> O:
         """Return the function's result, or raise its exception."""
-        result: _O = await self._calls.call(work)
+        result: O = await self._calls.call(work)
         return result
 
 

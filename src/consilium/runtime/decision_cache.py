@@ -13,13 +13,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from weakref import WeakSet
 
 from consilium.runtime.cache import BoundedCache
-
-_K = TypeVar("_K")
-_V = TypeVar("_V")
 
 
 class Computation:
@@ -61,27 +58,27 @@ class Computations:
             computation.is_cancelled = True
 
 
-class _Decision(NamedTuple, Generic[_V]):
-    value: _V
+class _Decision[V](NamedTuple):
+    value: V
     parties: frozenset[bytes]
     from_ms: int
     until_ms: int
 
 
-class _IndexedDecisions(BoundedCache[_K, _Decision[_V]]):
+class _IndexedDecisions[K, V](BoundedCache[K, _Decision[V]]):
     """Decisions with an index by party, so that an eviction does not search the whole cache."""
 
     def __init__(self, entries_max: int) -> None:
         super().__init__(entries_max)
-        self.keys_by_party: dict[bytes, set[_K]] = {}
+        self.keys_by_party: dict[bytes, set[K]] = {}
 
-    def __setitem__(self, key: _K, decision: _Decision[_V]) -> None:
+    def __setitem__(self, key: K, decision: _Decision[V]) -> None:
         self.pop(key, None)
         super().__setitem__(key, decision)
         for party in decision.parties:
             self.keys_by_party.setdefault(party, set()).add(key)
 
-    def __delitem__(self, key: _K) -> None:
+    def __delitem__(self, key: K) -> None:
         for party in self[key].parties:
             self.keys_by_party[party].remove(key)
             if not self.keys_by_party[party]:
@@ -89,7 +86,7 @@ class _IndexedDecisions(BoundedCache[_K, _Decision[_V]]):
         super().__delitem__(key)
 
 
-class DecisionCache(Generic[_K, _V]):
+class DecisionCache[K, V]:
     """A cache of at most `entries_max` decisions. `clock_ms` gives the time in which their periods are measured.
 
     A decision holds from the moment at which it is stored, so a clock that is set back does not prolong it.
@@ -98,11 +95,11 @@ class DecisionCache(Generic[_K, _V]):
     def __init__(self, entries_max: int, clock_ms: Callable[[], int]) -> None:
         self._entries_max = entries_max
         self._clock_ms = clock_ms
-        self._decisions: _IndexedDecisions[_K, _V] = _IndexedDecisions(entries_max)
+        self._decisions: _IndexedDecisions[K, V] = _IndexedDecisions(entries_max)
         self._computations = Computations()
         _caches.add(self)
 
-    def get(self, key: _K) -> _V | None:
+    def get(self, key: K) -> V | None:
         """Return a decision that holds now, or None."""
         decision = self._decisions.get(key)
         if decision is None or not decision.from_ms <= self._clock_ms() < decision.until_ms:
@@ -114,7 +111,7 @@ class DecisionCache(Generic[_K, _V]):
         return self._computations.begin()
 
     def put(
-        self, computation: Computation, key: _K, value: _V, *, parties: Iterable[bytes], until_ms: int
+        self, computation: Computation, key: K, value: V, *, parties: Iterable[bytes], until_ms: int
     ) -> None:
         """Store a decision, unless one of its parties was evicted during its computation."""
         decision = _Decision(value, frozenset(parties), self._clock_ms(), until_ms)

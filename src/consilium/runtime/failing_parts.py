@@ -80,7 +80,8 @@ class FailingParts:
         failure.count += 1
         failure.last_s = monotonic_s()
         failure.reason = _reason(error)
-        if (suppressed_count := self._throttle.due((component, type(error)))) is not None:
+        error_type: type = type(error)
+        if (suppressed_count := self._throttle.due((component, error_type))) is not None:
             _log.error(
                 "node.part_failed",
                 part=component,

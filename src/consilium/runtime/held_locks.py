@@ -14,9 +14,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import Final, TypeVar
-
-_T = TypeVar("_T")
+from typing import Final
 
 
 @dataclass(eq=False, slots=True)
@@ -89,7 +87,7 @@ def kept() -> Iterator[None]:
             _holds.set(holds)
 
 
-def call_under(holds: Iterable[Hold], work: Callable[[], _T]) -> _T:
+def call_under[T](holds: Iterable[Hold], work: Callable[[], T]) -> T:
     """Call a function in a worker thread under its caller's locks."""
     with on_behalf_of(holds):
         return work()

@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import nullcontext
 from dataclasses import KW_ONLY, dataclass
-from typing import Final, NoReturn, Protocol, TypeVar
+from typing import Final, NoReturn, Protocol
 
 import msgspec
 import structlog
@@ -34,7 +34,6 @@ RESUME_AFTER_OUTAGE_S: Final = 2.0
 RESUME_PART_MAX_S: Final = 10.0
 """The longest delay before a node's job restarts after an error that may pass, such as a database's failover."""
 
-_Result = TypeVar("_Result")
 _log = structlog.get_logger("consilium.jobs")
 
 
@@ -66,7 +65,7 @@ def is_transient(error: BaseException) -> bool:
     return isinstance(error, Refused) and nature_of(error) is not Nature.FINAL
 
 
-async def in_own_task(work: Awaitable[_Result]) -> _Result:
+async def in_own_task[Result](work: Awaitable[Result]) -> Result:
     """Await work for a loop that tolerates any exception. Raise CancelledError exactly if the loop is cancelled.
 
     Work that fails while it is being cancelled raises its own error, which would keep the loop running. Work that

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 LIGHT_BYTES: Final = 4 * 1024
 """The input size below which work runs on the event loop. Parsing that much takes at most about a millisecond."""
 
-_T = TypeVar("_T")
 
-
-async def compute(work: Callable[[], _T], input_bytes: int) -> _T:
+async def compute[T](work: Callable[[], T], input_bytes: int) -> T:
     """Run CPU-bound work in a thread, or directly if `input_bytes` is small. The work must do no I/O."""
     return work() if input_bytes < LIGHT_BYTES else await asyncio.to_thread(work)

@@ -15,5 +15,5 @@ def local_zone() -> ZoneInfo:
     zone_name = os.environ.get("TZ", "").lstrip(":") or str(LOCALTIME.resolve()).rpartition("zoneinfo/")[2]
     try:
         return ZoneInfo(zone_name or "UTC")
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         return ZoneInfo("UTC")

@@ -9,16 +9,13 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterable
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 AHEAD_MAX: Final = 2
 """The most results that are in progress or buffered, in addition to the caller's current one."""
 
-_T = TypeVar("_T")
-_R = TypeVar("_R")
 
-
-async def in_threads(work: Callable[[_T], _R], items: Iterable[_T]) -> AsyncGenerator[tuple[_T, _R], None]:
+async def in_threads[T, R](work: Callable[[T], R], items: Iterable[T]) -> AsyncGenerator[tuple[T, R]]:
     """Yield each item with its result, in order. An exception from `work` is raised when its item is reached.
 
     A caller that may stop early should use `contextlib.aclosing`, so that no further items are started.

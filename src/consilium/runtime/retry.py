@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from typing import Final, NamedTuple, Self, TypeVar
+from typing import Final, NamedTuple, Self
 
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
@@ -17,8 +17,6 @@ DOUBLINGS_MAX: Final = 64
 """The cap on the backoff exponent, so that an endless series of failures cannot overflow a float."""
 UPPER_HALF: Final = (0.5, 1.0)
 """The usual jitter. It keeps clients that failed together from retrying together."""
-
-_T = TypeVar("_T")
 
 
 class RetryLater(Refused):
@@ -58,7 +56,7 @@ class Retry(NamedTuple):
         """Start a series of attempts. The time limit counts from this call."""
         return Attempts(self)
 
-    async def call(self, operation: Callable[[], Awaitable[_T]], *transient: str) -> _T:
+    async def call[T](self, operation: Callable[[], Awaitable[T]], *transient: str) -> T:
         """Run an operation, and repeat it if it fails with one of the `transient` error codes.
 
         Raises:
@@ -72,7 +70,7 @@ class Retry(NamedTuple):
                 if refusal.code not in transient or not await attempts.pause():
                     raise
 
-    async def poll(self, read: Callable[[], Awaitable[_T]], until: Callable[[_T], bool] = bool) -> _T:
+    async def poll[T](self, read: Callable[[], Awaitable[T]], until: Callable[[T], bool] = bool) -> T:
         """Repeat a read until its result satisfies `until` or the policy is exhausted. Return the last result."""
         attempts = self.schedule()
         while True:

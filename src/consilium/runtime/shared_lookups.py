@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TypeVar
-
-_T = TypeVar("_T")
 
 
-async def wait_shared(lookup: asyncio.Future[_T]) -> _T:
+async def wait_shared[T](lookup: asyncio.Future[T]) -> T:
     """Wait for a lookup that continues for the other callers if this one is cancelled.
 
     If every caller has left, a failure of the lookup is irrelevant, so asyncio does not log it. Do not use this
@@ -21,6 +18,6 @@ async def wait_shared(lookup: asyncio.Future[_T]) -> _T:
         raise
 
 
-def _ignore_failure(lookup: asyncio.Future[_T]) -> None:
+def _ignore_failure[T](lookup: asyncio.Future[T]) -> None:
     if not lookup.cancelled():
         lookup.exception()

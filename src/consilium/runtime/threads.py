@@ -28,7 +28,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, asynccontextmanager
 from contextvars import ContextVar, copy_context
 from functools import partial
-from typing import Any, Final, ParamSpec, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from consilium.ledger.errors import Refused
 from consilium.runtime import held_locks
@@ -59,14 +59,11 @@ VAULT_THREADS: Final = 8
 _PR_SET_NAME: Final = 15
 _M_ARENA_MAX: Final = -8
 
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
-
 
 class InThread(Protocol):
     """A function that runs a call in a thread, such as `asyncio.to_thread`."""
 
-    async def __call__(self, work: Callable[[], _T], /) -> _T: ...
+    async def __call__[T](self, work: Callable[[], T], /) -> T: ...
 
 
 def _name_thread(name: str) -> None:
@@ -108,7 +105,7 @@ class ComponentExecutor(ThreadPoolExecutor):
     def __init__(self) -> None:
         super().__init__(None, "shared", _name_thread, ("shared",))
 
-    def submit(self, work: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> Future[_T]:
+    def submit[**P, T](self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Submit a call to the current component's pool. Raises OSError if that pool's queue is full."""
         untyped_work: Any = work
         component = NAMES if untyped_work is socket.getaddrinfo else _current_component.get()
@@ -136,7 +133,7 @@ class Bulkhead:
         self._waiting_max = waiting_max
         self._running: set[Future[Any]] = set()
 
-    async def run(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    async def run[**P, T](self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a call in the pool.
 
         Raises `Refused` with the configured code on overload or timeout, or the call's own error.
@@ -176,7 +173,7 @@ def share_heap() -> None:
         mallopt(_M_ARENA_MAX, 1)
 
 
-async def in_thread(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+async def in_thread[**P, T](work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run a durable write in a thread.
 
     If the caller is cancelled, it still waits for the thread, because shutdown would otherwise close the store
@@ -193,20 +190,20 @@ async def in_thread(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs)
         raise
 
 
-async def in_verification_thread(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+async def in_verification_thread[**P, T](work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run CPU-bound work that needs no disk, such as signature checks and decoding, in the verification pool."""
     return await asyncio.get_running_loop().run_in_executor(_checking, partial(work, *args, **kwargs))
 
 
-async def in_vault_thread(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+async def in_vault_thread[**P, T](work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run a call in the vault's pool. The queue is unbounded, so the number of callers must be small."""
     return await asyncio.get_running_loop().run_in_executor(_pool_of(VAULT), partial(work, *args, **kwargs))
 
 
 @asynccontextmanager
-async def entered(
-    make_context: Callable[[], AbstractContextManager[_T]], thread: InThread = asyncio.to_thread
-) -> AsyncIterator[_T]:
+async def entered[T](
+    make_context: Callable[[], AbstractContextManager[T]], thread: InThread = asyncio.to_thread
+) -> AsyncIterator[T]:
     """Enter and exit a blocking context manager in a thread."""
     stack = ExitStack()
     enter_task = asyncio.ensure_future(thread(lambda: stack.enter_context(make_context())))

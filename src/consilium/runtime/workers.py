@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Executor, Future, ProcessPoolExecutor
 from contextlib import contextmanager
 from itertools import islice
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from consilium.runtime.garbage_collection import tune_garbage_collector
 from consilium.runtime.hardening import disable_core_dumps
@@ -22,9 +22,6 @@ SPARE_WORKERS: Final = 2
 """
 AHEAD_PER_WORKER: Final = 4
 
-_T = TypeVar("_T")
-_R = TypeVar("_R")
-
 
 class Workers(NamedTuple):
     """An executor and its number of workers. Functions, arguments and results must be picklable."""
@@ -32,10 +29,10 @@ class Workers(NamedTuple):
     executor: Executor
     size: int
 
-    def map(self, work: Callable[[_T], _R], items: Iterable[_T]) -> Iterator[tuple[_T, _R]]:
+    def map[T, R](self, work: Callable[[T], R], items: Iterable[T]) -> Iterator[tuple[T, R]]:
         """Yield each item with its result, in order. Unlike `Executor.map`, this reads only a few items ahead."""
         future_source = ((item, self.executor.submit(work, item)) for item in items)
-        running_futures: deque[tuple[_T, Future[_R]]] = deque(
+        running_futures: deque[tuple[T, Future[R]]] = deque(
             islice(future_source, AHEAD_PER_WORKER * self.size)
         )
         while running_futures:

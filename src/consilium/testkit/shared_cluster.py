@@ -14,7 +14,7 @@ import asyncio
 import threading
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import aiohttp
 
@@ -29,8 +29,6 @@ from consilium.testkit.local_cluster import LocalCluster
 
 CUSTODIANS: Final = 3
 """The number of custodians of a new patient's sensitive records. Two can decrypt, so one may be down."""
-
-_T = TypeVar("_T")
 
 
 class SharedCluster(LocalCluster):
@@ -128,11 +126,11 @@ class SharedCluster(LocalCluster):
         else:
             self._run_in_background(run_action())
 
-    def _run_in_background(self, work: Coroutine[Any, Any, _T]) -> _T:
+    def _run_in_background[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the background loop. If the wait is interrupted, cancel it and wait for its cleanup."""
         finished_event = threading.Event()
 
-        async def watched() -> _T:
+        async def watched() -> T:
             try:
                 return await work
             finally:

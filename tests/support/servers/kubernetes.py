@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.support.deployed import program
 from tests.support.servers.certificates import self_signed
@@ -23,8 +23,6 @@ TIMEOUT_S = 120
 POLL_S = 1
 LOG_TAIL_CHARS = 2_000
 CONTROLLERS = "deployment,garbagecollector,job,replicaset,resourcequota,serviceaccount,statefulset"
-
-_T = TypeVar("_T")
 
 
 class ControlPlane:
@@ -50,7 +48,7 @@ class ControlPlane:
     def objects(self, namespace: str, kinds: str) -> list[dict[str, Any]]:
         return json.loads(self.output("kubectl", "get", kinds, "-n", namespace, "-o", "json"))["items"]
 
-    def wait_for(self, condition: Callable[[], _T], description: str) -> _T:
+    def wait_for[T](self, condition: Callable[[], T], description: str) -> T:
         """Return the first true result of `condition`."""
         deadline_s = time.monotonic() + TIMEOUT_S
         while not (result := condition()):

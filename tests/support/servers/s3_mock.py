@@ -115,7 +115,7 @@ class _Handler(BaseHTTPRequestHandler):
     def handle_one_request(self) -> None:
         try:
             super().handle_one_request()
-        except (ConnectionError, ssl.SSLError):
+        except ConnectionError, ssl.SSLError:
             self.close_connection = True
 
     def _serve(self) -> None:

@@ -53,7 +53,7 @@ def by_package(raw: bytes) -> Any:
     """The independent twin: the value, or None where it is not one value in its shortest form."""
     try:
         value = msgpack.unpackb(raw, raw=False, strict_map_key=False)
-    except (ValueError, msgpack.UnpackException, RecursionError):
+    except ValueError, msgpack.UnpackException, RecursionError:
         return None
     return value if msgpack.packb(value) == raw else None
 

@@ -40,7 +40,7 @@ def second_verifier(root: bytes, key: bytes, value: bytes | None, raw: bytes) ->
         steps = [(bitmap, siblings) for bitmap, siblings in steps]
         if any(not 1 <= bitmap <= 65535 or not isinstance(siblings, bytes) for bitmap, siblings in steps):
             return False
-    except (ValueError, TypeError, msgpack.UnpackException):
+    except ValueError, TypeError, msgpack.UnpackException:
         return False
     path = tagged("consilium/state-key/1", key).hex()
     n = len(steps)
@@ -80,7 +80,7 @@ def second_inclusion(leaf: bytes, raw: bytes, root: bytes) -> bool:
             return False
         if any(not isinstance(p, bytes) or len(p) != 32 for p in path):
             return False
-    except (ValueError, TypeError, msgpack.UnpackException):
+    except ValueError, TypeError, msgpack.UnpackException:
         return False
     r, f, last = hashlib.sha256(b"\x00" + leaf).digest(), index, size - 1
     for p in path:

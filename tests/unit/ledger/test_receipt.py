@@ -328,6 +328,6 @@ def test_golden_receipts_verify_or_fail_as_recorded(name: str, path) -> None:
                 twin.verify(raw, text, trusted)
             else:
                 verify_receipt(raw, genesis_from_json(text), trusted)
-        except (Refused, twin.Wrong):
+        except Refused, twin.Wrong:
             verified = False
         assert verified == ("proves" in entry), entry["name"]

@@ -9,7 +9,7 @@ from functools import cache, cached_property
 from importlib import import_module
 from itertools import takewhile
 from types import MappingProxyType
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final
 
 import typer
 from typer.core import TyperCommand, TyperGroup
@@ -17,8 +17,6 @@ from typer.core import TyperCommand, TyperGroup
 from consilium.appkit.cli import help_pages
 from consilium.appkit.cli.values import use_fast_conversion
 from consilium.ledger.errors import Refused
-
-_F = TypeVar("_F", bound=Callable[..., Any])
 
 _NODE_HELP: Final = re.compile(r"\bnode's folder|\bfolder of .*\b(node|validator)\b")
 
@@ -174,7 +172,9 @@ class CommandGroup(typer.Typer):
     lazy_modules: Mapping[str, str] = MappingProxyType({})
     """The module that defines each further command of the group, by the command's name."""
 
-    def command(self, name: str | None = None, *, cls: Any = Command, **settings: Any) -> Callable[[_F], _F]:
+    def command[F: Callable[..., Any]](
+        self, name: str | None = None, *, cls: Any = Command, **settings: Any
+    ) -> Callable[[F], F]:
         """Add a command, as `typer.Typer.command` does."""
         return super().command(name, cls=cls, **settings)
 

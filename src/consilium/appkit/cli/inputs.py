@@ -192,7 +192,7 @@ def moment(text: str, now_ms: int) -> int:
         if typed_dates.possible_days(text):
             return dates.to_ms(datetime.combine(typed_dates.parse_day(text) + timedelta(days=1), time()))
         parsed_time = dates.parse_datetime(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise Refused(
             "cli.bad_value",
             f"{text[:100]!r} is not a time: use 30d, 12h, 2026-12-31 or 2026-12-31T18:00:00+01:00",

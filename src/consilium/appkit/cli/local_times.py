@@ -63,7 +63,7 @@ def read(text: str, now_ms: int) -> int:
         naive_time += timedelta(weeks=1)  # that time has already passed today
     try:
         return _to_unix_ms(naive_time, zone, text, clock_match["short"])
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         raise _parse_error(text, f"the year {day.year} is out of range") from None
 
 

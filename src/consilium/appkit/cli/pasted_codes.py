@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from consilium.client.user_files import read_given
 from consilium.formats import secret_codes
@@ -13,10 +13,8 @@ from consilium.ledger.errors import Refused
 
 PAGE_BYTES_MAX: Final = 1024 * 1024
 
-_T = TypeVar("_T")
 
-
-def codes_in(path: Path, read: Callable[[str], _T]) -> list[_T]:
+def codes_in[T](path: Path, read: Callable[[str], T]) -> list[T]:
     """Return the secret codes in a text file, such as voucher or prescription codes, each parsed with `read`.
 
     This function skips a code if `read` rejects it.

@@ -14,13 +14,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import wraps
 from inspect import Parameter, Signature, signature
-from typing import Any, TypeVar
+from typing import Any
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.output import Answer, Report, reporting
 from consilium.config.command_wallets import following_key_changes
-
-_T = TypeVar("_T")
 
 
 def reported(function: Callable[..., Answer | None], *, is_look_up: bool = False) -> Callable[..., None]:

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from functools import partial, wraps
 from inspect import Parameter, Signature, signature
 from pathlib import Path
-from typing import Annotated, Any, Concatenate, Final, ParamSpec
+from typing import Annotated, Any, Concatenate, Final
 
 import typer
 from typer.models import ArgumentInfo
@@ -38,9 +38,6 @@ from consilium.client.user_files import write_new
 from consilium.client.wallet import Wallet
 from consilium.config.command_wallets import following_key_changes
 from consilium.ledger import codec
-
-_P = ParamSpec("_P")
-
 
 # --- who signs ------------------------------------------------------------------------------------------------------
 
@@ -113,9 +110,9 @@ class Made:
     of: Callable[..., Any]
 
 
-def signed(
+def signed[**P](
     by: Callable[..., Signer],
-) -> Callable[[Callable[Concatenate[Session, _P], Awaitable[Answer]]], Callable[..., None]]:
+) -> Callable[[Callable[Concatenate[Session, P], Awaitable[Answer]]], Callable[..., None]]:
     """Return a decorator that turns an async function of a `Session` into a command.
 
     The function may also declare `report: Report` to print notes and partial results, `chosen: Node` for the
@@ -126,7 +123,7 @@ def signed(
             function.
     """
 
-    def decorate(act: Callable[Concatenate[Session, _P], Awaitable[Answer]]) -> Callable[..., None]:
+    def decorate(act: Callable[Concatenate[Session, P], Awaitable[Answer]]) -> Callable[..., None]:
         perform: Callable[..., Awaitable[Answer]] = act
         own_parameters, signer_parameters = _parameters_after_first(act), _parameters_after_first(by)
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.client.wallet import Wallet
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from consilium.database import CommittedOperation, Database, DatabaseTransaction, StoreSchema
 
 BACKUP_WAIT_S: Final = 2.0
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,13 +140,13 @@ class LazyStore:
         schema: StoreSchema = import_module(self._schema).SCHEMA
         return schema
 
-    def transact(self, work: Callable[[DatabaseTransaction], _T], *, write: bool = False) -> _T:
+    def transact[T](self, work: Callable[[DatabaseTransaction], T], *, write: bool = False) -> T:
         """Run a function in a transaction. This call blocks."""
         database = self._open()
         with database.write() if write else database.read() as transaction:
             return work(transaction)
 
-    async def run(self, work: Callable[[DatabaseTransaction], _T], *, write: bool = False) -> _T:
+    async def run[T](self, work: Callable[[DatabaseTransaction], T], *, write: bool = False) -> T:
         """Run a function in a transaction, in the database's threads."""
         database = await asyncio.to_thread(self._open) if self._database is None else self._database
         return await database.run(self.transact, work, write=write)

@@ -14,7 +14,7 @@ def when(time_ms: int) -> str:
     """Format Unix milliseconds as a UTC date and time."""
     try:
         return datetime.fromtimestamp(time_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return f"{time_ms} ms"
 
 

@@ -55,7 +55,7 @@ def _convert_simple(value: Any, value_type: Any, parameter_info: Any) -> Any:
             return _path(Path(value), parameter_info)
         if isinstance(value_type, type) and issubclass(value_type, Enum):
             return value_type(value)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return _NOT_PLAIN
     return _NOT_PLAIN
 

@@ -7,7 +7,7 @@ rejected transaction stays in the chain permanently.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from consilium.applications.devices import contract
 from consilium.applications.devices.contract import Anchor, Gateway, Look, StandingPlan
@@ -28,7 +28,6 @@ from consilium.contracts.api import identity
 from consilium.ledger.api import codec
 
 _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
-_W = TypeVar("_W", bound=codec.Wire)
 
 
 class KnownGateway(NamedTuple):

@@ -97,7 +97,7 @@ def _zone(
 ) -> tzinfo | None:
     try:
         return ZoneInfo(zone) if zone else None
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         raise Refused("cli.bad_value", f"--zone: {zone[:64]!r} is not a known time zone") from None
 
 

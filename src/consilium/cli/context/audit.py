@@ -19,7 +19,7 @@ def reviewer_of(name: str) -> Reviewer:
 
     try:
         user = f"user {getpass.getuser()}"
-    except (KeyError, OSError):  # A container's user may have no name.
+    except KeyError, OSError:  # A container's user may have no name.
         user = "an unnamed user"
     return Reviewer(f"{one_line(name)}, as {user}" if name else user)
 

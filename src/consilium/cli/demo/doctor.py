@@ -65,7 +65,7 @@ async def employ(hospital: Session, issuer: Session, node: NodeFolder, patient: 
         return doctor.identity
 
     names = (NAME, COLLEAGUE)
-    doctor_ids = await asyncio.gather(*map(enrol, names, wallet_paths(node.path.parent)))
+    doctor_ids = await asyncio.gather(*map(enrol, names, wallet_paths(node.path.parent), strict=True))
     ids_by_name = dict(zip(names, doctor_ids, strict=True))
     member = {"reference": f"Patient/{patient.identity.hex()}", "display": f"{chart.GIVEN} {chart.FAMILY}"}
     patient_list = {"resourceType": "Group", "id": TODAY, "type": "person", "actual": True, "name": "Today"}

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, closing
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import quote
 
 from consilium.appkit.demo_network import DemoSite
@@ -37,8 +37,6 @@ HOLDER: Final = DemoSite.UNIVERSITY
 READER: Final = DemoSite.HOSPITAL
 STEP_TIMEOUT_S: Final = 120.0
 POLL: Final = Retry(first_s=0.1, max_s=0.3, within_s=STEP_TIMEOUT_S)
-
-_T = TypeVar("_T")
 
 
 class FirstDay:
@@ -130,7 +128,7 @@ class FirstDay:
         return await self._hospitals[READER].client(DOCTOR).request("GET", f"/fhir/{path}")
 
 
-async def _wait_for(ask: Callable[[], Awaitable[_T]], is_done: Callable[[_T], bool], failure: str) -> _T:
+async def _wait_for[T](ask: Callable[[], Awaitable[T]], is_done: Callable[[T], bool], failure: str) -> T:
     """Return the first answer that is done. A gateway refuses some requests until it has recorded the admission."""
     detail = ""
     async for _ in POLL.schedule():

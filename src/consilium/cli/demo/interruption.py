@@ -11,11 +11,9 @@ import signal
 import threading
 from collections.abc import Coroutine
 from types import FrameType, TracebackType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-
-_T = TypeVar("_T")
 
 
 class Interruption:
@@ -46,10 +44,10 @@ class Interruption:
         if self.has_signal:
             raise KeyboardInterrupt
 
-    def run(self, coroutine: Coroutine[Any, Any, _T]) -> _T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine as `asyncio.run` does. Raises KeyboardInterrupt if a signal cancelled it."""
 
-        async def run_cancellable() -> _T:
+        async def run_cancellable() -> T:
             task = asyncio.current_task()
             if task is not None:
                 self._loop_and_task = asyncio.get_running_loop(), task

@@ -46,5 +46,5 @@ async def _recording_problem(url: str) -> str:
             return msgspec.json.decode(
                 await response.content.read(ANSWER_BYTES_MAX), type=_Health
             ).cannot_record
-    except (aiohttp.ClientError, TimeoutError, msgspec.DecodeError):
+    except aiohttp.ClientError, TimeoutError, msgspec.DecodeError:
         return ""

@@ -11,7 +11,7 @@ def warnings(node: ExaminedNode) -> list[str]:
     """Return what is missing, and how to install it."""
     try:
         intake = node.config.intake
-    except (Refused, OSError):  # A finding already reports a configuration that cannot be read.
+    except Refused, OSError:  # A finding already reports a configuration that cannot be read.
         return []
     if not intake.scan_languages:
         return []

@@ -16,6 +16,6 @@ async def enrolment_phrase(session: Session, newcomer: Wallet | Mapping[str, str
         identity = (
             newcomer.identity if isinstance(newcomer, Wallet) else identity_of(bytes.fromhex(newcomer["key"]))
         )
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return ""  # The enrolment refuses this request.
     return "was already enrolled" if await session.state(IDENTITIES, identity) else "is enrolled"

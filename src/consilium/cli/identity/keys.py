@@ -220,11 +220,11 @@ async def _deliver(
         custodians(rpc, custodian_nodes, silent=connection_errors) as connected_custodians,
     ):
         session = Session(rpc, genesis, patient_wallet, sender=patient_id)
-        for institution, custodian_rpc in {
+        for custodian, custodian_rpc in {
             connection.institution: connection.rpc for connection in connected_custodians
         }.items():
-            await records.deliver_shares(session, patient_wallet, {institution: custodian_rpc})
-            delivered_to.append(institution)
+            await records.deliver_shares(session, patient_wallet, {custodian: custodian_rpc})
+            delivered_to.append(custodian)
             report.stands(_delivery_json(patient_id, delivered_to))
     if connection_errors:
         detail = f"{connection_errors[0].detail}; {len(delivered_to)} other custodians have their shares"

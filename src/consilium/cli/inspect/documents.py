@@ -70,7 +70,7 @@ def _body(operation_name: str, encoded_body: str) -> Any:
     for decode in (bytes.fromhex, lambda encoded_text: base64.b64decode(encoded_text, validate=True)):
         try:
             body = decoder.decode_fields("Operation", (operation_name, decode(encoded_body)))["body"]
-        except (ShapeMismatch, ValueError):
+        except ShapeMismatch, ValueError:
             continue
         if isinstance(body, dict) and "base64" not in body:
             return body

@@ -203,7 +203,7 @@ def _inspect_text(raw: bytes) -> dict[str, Any]:
         for encoding, decode in WRITTEN.items():
             try:
                 decoded_bytes = decode(compact_text)
-            except (ValueError, binascii.Error):
+            except ValueError, binascii.Error:
                 continue
             if encoding == "base32" and len(decoded_bytes) == CARD_BYTES:
                 return _inspect_card(decoded_bytes)

@@ -7,7 +7,7 @@ import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -17,14 +17,12 @@ from consilium.runtime.edited_files import TomlFile
 
 FILE_BYTES_MAX: Final = 4 * 1024 * 1024
 
-_T = TypeVar("_T")
-
 
 class Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The base class of a table in a member's or the founders' file."""
 
 
-def convert(file: TomlFile, document: Mapping[str, Any], table_type: type[_T], table_key: str = "") -> _T:
+def convert[T](file: TomlFile, document: Mapping[str, Any], table_type: type[T], table_key: str = "") -> T:
     """Validate a document, or the table at `table_key`. Raises Refused `config.*`."""
     try:
         return msgspec.convert(document, table_type)

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -28,8 +28,6 @@ NAMES_SHOWN_MAX: Final = 10
 
 Cause = Literal["node", "member", "vote", "offline key", "operators", "restart"]
 Stage = Literal["local", "joined", "online"]
-
-_T = TypeVar("_T")
 
 
 class Waiting(NamedTuple):
@@ -121,10 +119,10 @@ class Access:
             self._database = self.stack.enter_context(open_database(config, self.wallet))
         return self._database
 
-    def on_ledger(self, work: Callable[[Session], Awaitable[_T]]) -> _T:
+    def on_ledger[T](self, work: Callable[[Session], Awaitable[T]]) -> T:
         """Run a function with the institution's session at its node."""
 
-        async def connect(wallet: Wallet) -> _T:
+        async def connect(wallet: Wallet) -> T:
             async with target(str(self.folder)).connect() as (rpc, genesis):
                 return await work(Session(rpc, genesis, wallet, clock_ms=wall_ms, certified=True))
 

@@ -110,5 +110,5 @@ def check(
 def _publications(file: Path) -> list[Publication]:
     try:
         return msgspec.json.decode(read_given(file, PAGE_BYTES_MAX), type=PublicationsPage).publications
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise Refused("witness.malformed", f"{file} is not a page of publications") from None

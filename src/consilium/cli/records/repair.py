@@ -7,7 +7,7 @@ import json
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 from rich.console import Console
@@ -31,7 +31,6 @@ EXAMPLE: Final = example(
     "consilium records repair --node demo/node-0 --patient 5b0c… --apply",
 )
 
-_Plan = TypeVar("_Plan")
 
 app = group()
 
@@ -77,9 +76,9 @@ async def _repair_charts(
     return await process_charts(node, patient, repair_chart)
 
 
-async def process_charts(
-    node: Target, patient: bytes | None, process: Callable[[Intake, bytes], Awaitable[_Plan]]
-) -> tuple[list[_Plan], dict[bytes, Refused]]:
+async def process_charts[Plan](
+    node: Target, patient: bytes | None, process: Callable[[Intake, bytes], Awaitable[Plan]]
+) -> tuple[list[Plan], dict[bytes, Refused]]:
     """Call `process` for one patient, or for all of the institution's. Return the results and the failures."""
     # These modules are slow to import, and `--help` does not need them.
     from consilium.cli.records.import_run import open_journal

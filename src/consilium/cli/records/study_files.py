@@ -34,7 +34,7 @@ def write_study(study: Mapping[str, Any], read_record: Callable[[bytes], bytes],
     for batch in batches_of(study):
         try:
             index = msgspec.json.decode(read_record(batch.index_id), type=BatchIndex)
-        except (msgspec.DecodeError, UnicodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeError, RecursionError:
             raise _damaged() from None
         position = 0
         for instance in index.instances:

@@ -329,7 +329,7 @@ def _redact_log_line(redactor: Redactor, line: str) -> dict[str, Any]:
     """Redact one JSON or plain-text log line. Returns {} if nothing in it is safe."""
     try:
         log_fields = json.loads(line)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         match = _LINE.fullmatch(line)
         message = redactor.text(match[2]) if match else redactor.trace(line)
         if message in ("", LEFT_OUT):

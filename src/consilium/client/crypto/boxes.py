@@ -87,7 +87,7 @@ def seal_to(public: bytes, message: bytes) -> bytes:
     """
     try:
         return bindings.crypto_box_seal(message, public)
-    except (nacl_errors.RuntimeError, nacl_errors.ValueError):
+    except nacl_errors.RuntimeError, nacl_errors.ValueError:
         raise Refused("sealing.bad_recipient", "the X25519 public key is invalid for key exchange") from None
 
 
@@ -132,7 +132,7 @@ def seal_from(once: BoxKey, public: bytes, message: bytes) -> bytes:
     nonce = _sealed_nonce(once.public, public)
     try:
         return once.public + bindings.crypto_box(message, nonce, public, once.secret)
-    except (nacl_errors.RuntimeError, nacl_errors.ValueError, nacl_errors.CryptoError):
+    except nacl_errors.RuntimeError, nacl_errors.ValueError, nacl_errors.CryptoError:
         raise Refused("sealing.bad_recipient", "the X25519 public key is invalid for key exchange") from None
 
 
@@ -159,7 +159,7 @@ def seal_between(own_key: BoxKey, peer_public_key: bytes, message: bytes) -> byt
     nonce = secrets.token_bytes(CIPHER_NONCE_BYTES)
     try:
         return nonce + bindings.crypto_box(message, nonce, peer_public_key, own_key.secret)
-    except (nacl_errors.RuntimeError, nacl_errors.ValueError, nacl_errors.CryptoError):
+    except nacl_errors.RuntimeError, nacl_errors.ValueError, nacl_errors.CryptoError:
         raise Refused("sealing.bad_recipient", "the X25519 public key is invalid for key exchange") from None
 
 
@@ -168,7 +168,7 @@ def open_between(own_key: BoxKey, peer_public_key: bytes, ciphertext: bytes) -> 
     nonce, box = ciphertext[:CIPHER_NONCE_BYTES], ciphertext[CIPHER_NONCE_BYTES:]
     try:
         return bindings.crypto_box_open(box, nonce, peer_public_key, own_key.secret)
-    except (nacl_errors.RuntimeError, nacl_errors.ValueError, nacl_errors.CryptoError):
+    except nacl_errors.RuntimeError, nacl_errors.ValueError, nacl_errors.CryptoError:
         raise Refused("sealing.wrong_key", "the data is encrypted with other keys, or is corrupt") from None
 
 

@@ -128,7 +128,7 @@ def multiply(scalar: bytes, point: bytes, *, is_public: bool = False) -> bytes:
         return product
     try:
         return bindings.crypto_scalarmult_ed25519_noclamp(scalar, point)
-    except (nacl_errors.RuntimeError, nacl_errors.TypeError):
+    except nacl_errors.RuntimeError, nacl_errors.TypeError:
         raise Refused("sealing.bad_point", "a point lies outside the prime-order group") from None
 
 
@@ -150,7 +150,7 @@ def add(left: bytes, right: bytes) -> bytes:
     """
     try:
         return bindings.crypto_core_ed25519_add(left, right)
-    except (nacl_errors.RuntimeError, nacl_errors.TypeError):
+    except nacl_errors.RuntimeError, nacl_errors.TypeError:
         raise Refused("sealing.bad_point", "a point is not on the curve") from None
 
 

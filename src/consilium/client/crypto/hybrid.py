@@ -50,7 +50,7 @@ class HybridKey:
 
         try:
             return _suite().decrypt(ciphertext, self._private_key, purpose)
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise Refused(
                 "sealing.wrong_key", "the data is encrypted to another key, or is corrupt"
             ) from None

@@ -9,7 +9,7 @@ is corrupt or the kind differs; the caller decides how to report that.
 from __future__ import annotations
 
 import zlib
-from typing import Final, TypeVar
+from typing import Final
 
 from nacl.utils import random
 
@@ -25,8 +25,6 @@ OPEN_BYTES_MAX: Final = 1024 * 1024
 """The size limit of a decrypted, decompressed value."""
 
 _LENGTH_BYTES: Final = 4
-
-_W = TypeVar("_W", bound=codec.Wire)
 
 
 def seal(
@@ -56,7 +54,7 @@ def seal(
     return bytes([VERSION]) + nonce + boxes.encrypt(key, nonce, plaintext, tag.prefix)
 
 
-def unseal(key: bytes, sealed: bytes, kind: type[_W], tag: Tag) -> _W:
+def unseal[W: codec.Wire](key: bytes, sealed: bytes, kind: type[W], tag: Tag) -> W:
     """Decrypt the output of `seal`. Raises ValueError if decryption fails, or Refused `codec.newer_version`."""
     codec.require_known("the encrypted text", sealed[0] if sealed else None, VERSION)
     start = 1 + boxes.CIPHER_NONCE_BYTES

@@ -9,30 +9,27 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine, Hashable
 from types import TracebackType
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from consilium.ledger.errors import Refused
 
-_RequestId = TypeVar("_RequestId", bound=Hashable)
-_T = TypeVar("_T")
 
-
-class ConcurrentRequests(Generic[_RequestId, _T]):
+class ConcurrentRequests[RequestId: Hashable, T]:
     """A set of concurrent requests. As an async context manager, it cancels the outstanding ones on exit."""
 
     def __init__(self) -> None:
-        self._ids_by_task: dict[asyncio.Task[_T], _RequestId] = {}
+        self._ids_by_task: dict[asyncio.Task[T], RequestId] = {}
 
-    def start(self, request_id: _RequestId, request: Coroutine[Any, Any, _T]) -> None:
+    def start(self, request_id: RequestId, request: Coroutine[Any, Any, T]) -> None:
         """Start a request, identified by `request_id`."""
         self._ids_by_task[asyncio.create_task(request)] = request_id
 
     @property
-    def pending_ids(self) -> tuple[_RequestId, ...]:
+    def pending_ids(self) -> tuple[RequestId, ...]:
         """The identifiers of requests whose results `next` has not yet returned."""
         return tuple(self._ids_by_task.values())
 
-    async def next(self, within_s: float | None = None) -> tuple[_RequestId, _T | Refused] | None:
+    async def next(self, within_s: float | None = None) -> tuple[RequestId, T | Refused] | None:
         """Return the next finished request's identifier and its result or `Refused` error.
 
         Return None on timeout or if none is pending.
@@ -51,7 +48,7 @@ class ConcurrentRequests(Generic[_RequestId, _T]):
                     return request_id, refusal
         return None
 
-    async def __aenter__(self) -> ConcurrentRequests[_RequestId, _T]:
+    async def __aenter__(self) -> ConcurrentRequests[RequestId, T]:
         return self
 
     async def __aexit__(

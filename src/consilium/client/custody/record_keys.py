@@ -49,7 +49,7 @@ class RecordKey:
         decryptor = self.decryptor()
         return decryptor.feed(self.beginning[decryptor.resume_offset :])
 
-    async def plaintext(self, sources: Sequence[RangeSource]) -> AsyncGenerator[bytes, None]:
+    async def plaintext(self, sources: Sequence[RangeSource]) -> AsyncGenerator[bytes]:
         """Yield the payload, and continue at the next source if one fails. Raises Refused if all of them fail.
 
         The last piece is held back until the envelope matches its anchor, so a wrong record never looks complete.
@@ -87,7 +87,7 @@ class RecordKey:
             yield last_piece
 
 
-async def _ranges(source: RangeSource, start: int, size: int) -> AsyncGenerator[bytes, None]:
+async def _ranges(source: RangeSource, start: int, size: int) -> AsyncGenerator[bytes]:
     """Yield an envelope from `start`, and fetch the next range while the caller decrypts one."""
 
     def fetch(offset: int) -> asyncio.Future[bytes]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -19,8 +19,6 @@ from consilium.contracts.people.attestation import Attestation
 from consilium.ledger.errors import Refused
 
 CALL_TIMEOUT_S: Final = 5.0
-
-_T = TypeVar("_T")
 
 
 class Members:
@@ -65,12 +63,12 @@ class Members:
         raise error
 
 
-async def ask_each(
-    members: Iterable[bytes], ask: Callable[[bytes], Awaitable[_T]]
-) -> dict[bytes, _T | Refused]:
+async def ask_each[T](
+    members: Iterable[bytes], ask: Callable[[bytes], Awaitable[T]]
+) -> dict[bytes, T | Refused]:
     """Ask members at the same time, and return each one's answer or error."""
 
-    async def answer_of(member: bytes) -> _T | Refused:
+    async def answer_of(member: bytes) -> T | Refused:
         try:
             return await ask(member)
         except Refused as refusal:

@@ -5,7 +5,7 @@ Each is MessagePack, and the sender signs it for one addressee.
 
 from __future__ import annotations
 
-from typing import Annotated, Final, TypeAlias, TypeVar
+from typing import Annotated, Final, TypeAlias
 
 import msgspec
 from msgspec import Meta
@@ -27,8 +27,6 @@ BOX_BYTES_MAX: Final = 4_096
 EncodedDeal = Annotated[bytes, Meta(max_length=DEAL_BYTES_MAX)]
 EncodedLink = Annotated[bytes, Meta(max_length=DOCUMENT_BYTES_MAX)]
 Box = Annotated[bytes, Meta(max_length=BOX_BYTES_MAX)]
-
-_T = TypeVar("_T")
 
 
 class Locator(msgspec.Struct, frozen=True, array_like=True):
@@ -184,7 +182,7 @@ Request: TypeAlias = (
 )
 
 
-def decode(raw: bytes, value_type: type[_T]) -> _T:
+def decode[T](raw: bytes, value_type: type[T]) -> T:
     """Decode another member's message. Raises Refused `discovery.bad_request`."""
     try:
         return msgspec.msgpack.decode(raw, type=value_type)

@@ -118,7 +118,7 @@ def open_query(
             try:
                 key = Aead(_WRAPPING.digest(member, tag)).decrypt(locator.key, _KEY)
                 return decode(_decrypt(key, box, _QUERY), Query), key
-            except (CryptoError, Refused):
+            except CryptoError, Refused:
                 continue  # An error would tell the requester that the locator has matched.
     return None
 

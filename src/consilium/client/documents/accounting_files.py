@@ -54,7 +54,7 @@ def compare_json(expected: bytes, raw: bytes, unread: Set[str] = frozenset()) ->
     try:
         refuse_repeated(raw, "the file")
         actual_bundle = msgspec.json.decode(raw)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise Refused("accounting.broken", "the file is not valid JSON") from None
     expected_bundle = msgspec.json.decode(expected)
     if unread and isinstance(actual_bundle, dict) and isinstance(actual_bundle.get("entry"), list):

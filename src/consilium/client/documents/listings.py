@@ -60,7 +60,7 @@ def facts_of(binary: Mapping[str, Any]) -> FileFacts:
         values = {key: value for part in parts for key, value in part.items()}
         facts = [values.get("valueUri", ""), values.get("valueDecimal"), values.get("valueString", "")]
         return msgspec.convert(facts, FileFacts)
-    except (KeyError, TypeError, ValueError, AttributeError, msgspec.ValidationError):
+    except KeyError, TypeError, ValueError, AttributeError, msgspec.ValidationError:
         return FileFacts()
 
 
@@ -73,7 +73,7 @@ def parse_object(raw: bytes) -> dict[str, Any]:
     """Parse a JSON object with the digits of its decimals. Anything else gives an empty object."""
     try:
         value = _decoder.decode(raw)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, ArithmeticError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError, ArithmeticError:
         return {}
     return value if isinstance(value, dict) else {}
 

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import islice
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from consilium.client.rpc.client import CALL_TIMEOUT_S, EVENTS_PER_CALL, RpcClient
 from consilium.client.rpc.quorum import outage_since_ms
@@ -32,8 +32,6 @@ COMMIT_WAIT_S: Final = 2.0
 """How long a batch of transactions waits for its block. Each caller then waits for its own transaction."""
 OUTCOMES_MAX: Final = 4_096
 BUSY: Final = "rpc.busy"
-
-_T = TypeVar("_T")
 
 
 def batching_client(rpc: RpcClient) -> RpcClient:
@@ -172,9 +170,9 @@ def _is_small(payloads: Sequence[bytes]) -> bool:
     return 0 < len(payloads) <= CALLS_PER_BATCH and sum(map(len, payloads)) <= SHARED_BYTES_MAX
 
 
-async def _send_combined(
-    send: Callable[[Sequence[Any]], Awaitable[list[_T]]], calls: Sequence[Sequence[Any]]
-) -> list[list[_T] | Refused]:
+async def _send_combined[T](
+    send: Callable[[Sequence[Any]], Awaitable[list[T]]], calls: Sequence[Sequence[Any]]
+) -> list[list[T] | Refused]:
     """Send several calls' items in one request. If the node rejects the request, find the calls that caused the
     error.
     """

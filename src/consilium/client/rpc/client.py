@@ -18,7 +18,7 @@ import contextlib
 import math
 import ssl
 from collections.abc import AsyncGenerator, Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from consilium.client.rpc import values as values
 from consilium.client.rpc.failover import (
@@ -137,8 +137,6 @@ EVENTS_PER_CALL: Final = 1_000
 UNUSED_KEY: Final = bytes(1)
 """A state key with no value. Reading it is the cheapest way to learn a node's certified height."""
 
-_T = TypeVar("_T")
-
 
 class RpcClient:
     """A client for one or more nodes, used as an async context manager.
@@ -219,9 +217,9 @@ class RpcClient:
         """Call a public method by name with JSON values. Bytes must already be in their JSON form."""
         return await self._call(method, params, Any)
 
-    async def ask(
-        self, method: str, params: dict[str, Any], kind: type[_T], *, privileged: bool = False
-    ) -> _T:
+    async def ask[T](
+        self, method: str, params: dict[str, Any], kind: type[T], *, privileged: bool = False
+    ) -> T:
         """Call a method by name and decode its result as `kind`. Privileged calls go to the first URL."""
         return await self._call(method, params, kind, privileged=privileged)
 
@@ -453,7 +451,7 @@ class RpcClient:
         subject: bytes | None = None,
         *,
         give_up_s: float = GIVE_UP_S,
-    ) -> AsyncGenerator[EventAt, None]:
+    ) -> AsyncGenerator[EventAt]:
         """Stream each event after a cursor exactly once, across reconnects. None starts at the first event and NOW at
         the next.
 
@@ -491,7 +489,7 @@ class RpcClient:
         from consilium.client.crypto.envelope import envelope_digest
         from consilium.client.rpc.streaming import LARGE_PIECE_BYTES, put_envelope
 
-        async def pieces() -> AsyncGenerator[bytes, None]:
+        async def pieces() -> AsyncGenerator[bytes]:
             for start in range(0, len(envelope), LARGE_PIECE_BYTES):
                 yield envelope[start : start + LARGE_PIECE_BYTES]
 
@@ -595,18 +593,18 @@ class RpcClient:
         """Return the pool for calls over HTTP."""
         return self._open()
 
-    async def _call(
+    async def _call[T](
         self,
         method: str,
         params: dict[str, Any],
-        result_type: type[_T],
+        result_type: type[T],
         *,
         timeout_s: float | None = None,
         privileged: bool = False,
-    ) -> _T:
+    ) -> T:
         request_id, body = request(method, params)
 
-        def decode_response(raw: bytes, url: str) -> _T:
+        def decode_response(raw: bytes, url: str) -> T:
             return result_of(decode_answer(raw, url), request_id, result_type, url)
 
         return await self._exchange(method, body, decode_response, timeout_s=timeout_s, privileged=privileged)
@@ -619,7 +617,7 @@ class RpcClient:
             return [EventAt(Cursor(height, index), event) for height, index, event in rows]
         return _events_in(await self._call("events.list", params, values.EventsResult))
 
-    async def _call_packed(self, method: str, params: dict[str, Any], result_type: type[_T]) -> _T | None:
+    async def _call_packed[T](self, method: str, params: dict[str, Any], result_type: type[T]) -> T | None:
         """Call a packed method. Return None if the node lacks it, as portal listeners and nodes before 0.5.0 do."""
         if not self._has_packed_methods:
             return None
@@ -631,13 +629,13 @@ class RpcClient:
         self._has_packed_methods = False
         return None
 
-    async def _call_each(
-        self, method: str, params: Sequence[dict[str, Any]], result_type: type[_T]
-    ) -> list[_T]:
+    async def _call_each[T](
+        self, method: str, params: Sequence[dict[str, Any]], result_type: type[T]
+    ) -> list[T]:
         """Call one public method any number of times, in batches that the node accepts."""
         semaphore = asyncio.Semaphore(MESSAGES_AT_ONCE)
 
-        async def call_batch(batch_params: Sequence[dict[str, Any]]) -> list[_T]:
+        async def call_batch(batch_params: Sequence[dict[str, Any]]) -> list[T]:
             try:
                 async with semaphore:
                     return await self._batch(method, batch_params, result_type)
@@ -657,25 +655,25 @@ class RpcClient:
             for call_result in batch_results
         ]
 
-    async def _batch(self, method: str, params: Sequence[dict[str, Any]], result_type: type[_T]) -> list[_T]:
+    async def _batch[T](self, method: str, params: Sequence[dict[str, Any]], result_type: type[T]) -> list[T]:
         """Call one public method many times in a batch. The first error fails the whole batch."""
         request_ids, bodies = zip(*(request(method, call_params) for call_params in params), strict=True)
 
-        def decode_response(raw: bytes, url: str) -> list[_T]:
+        def decode_response(raw: bytes, url: str) -> list[T]:
             return results_of(decode_answers(raw, url), request_ids, result_type, url)
 
         return await self._exchange(method, b"[" + b",".join(bodies) + b"]", decode_response)
 
-    async def _exchange(
+    async def _exchange[T](
         self,
         method: str,
         body: bytes,
-        decode_response: Callable[[bytes, str], _T],
+        decode_response: Callable[[bytes, str], T],
         *,
         timeout_s: float | None = None,
         privileged: bool = False,
         at_least: int = 0,
-    ) -> _T:
+    ) -> T:
         """Send a request to the first node that answers and has caught up. `decode_response` decodes a URL's
         response.
         """
@@ -686,7 +684,7 @@ class RpcClient:
         tried_urls: list[str] = []
         lag_errors: list[Refused] = []
 
-        async def call_node(node_index: int, on_data: Callable[[], None]) -> _T:
+        async def call_node(node_index: int, on_data: Callable[[], None]) -> T:
             url = self.urls[node_index]
             token = self._token if node_index == 0 else None
             tried_urls.append(url)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import UPPER_HALF, Retry
@@ -20,8 +20,6 @@ RETRY_MAX_S: Final = 1.0
 SILENCE_S: Final = 2.0
 """If a node sends nothing for this long, the next node is asked too."""
 
-_T = TypeVar("_T")
-
 
 class Unanswered(Exception):
     """Signals that a node did not execute the call, so another may. `refusal` is raised to the caller if all fail."""
@@ -31,7 +29,7 @@ class Unanswered(Exception):
         super().__init__(refusal)
 
 
-class Failover(Generic[_T]):
+class Failover[T]:
     """One call that any of `node_count` nodes may answer.
 
     `call_node` takes a node's index and a callback to invoke whenever data arrives. It raises Unanswered if the node
@@ -40,7 +38,7 @@ class Failover(Generic[_T]):
 
     def __init__(
         self,
-        call_node: Callable[[int, Callable[[], None]], Awaitable[_T]],
+        call_node: Callable[[int, Callable[[], None]], Awaitable[T]],
         first_index: int,
         node_count: int,
         silence_s: float = SILENCE_S,
@@ -49,7 +47,7 @@ class Failover(Generic[_T]):
         self._next_index = first_index
         self._node_count = node_count
         self._silence_s = silence_s
-        self._node_by_task: dict[asyncio.Task[_T], int] = {}
+        self._node_by_task: dict[asyncio.Task[T], int] = {}
         self._attempts = 0
         self._backoff = Retry(first_s=RETRY_MIN_S, max_s=RETRY_MAX_S, jitter=UPPER_HALF)
         self._failed_rounds = 0
@@ -58,7 +56,7 @@ class Failover(Generic[_T]):
         self._failure = Refused("rpc.unreachable", "no node was contacted")
         self._refusal: Refused | None = None
 
-    async def answer(self) -> tuple[int, _T]:
+    async def answer(self) -> tuple[int, T]:
         """Return the responding node's index and result. Raises a node's Refused, or `rpc.unreachable` after the last
         attempt.
 
@@ -83,7 +81,7 @@ class Failover(Generic[_T]):
                 task.cancel()
             await asyncio.gather(*self._node_by_task, return_exceptions=True)
 
-    async def _answer_from_only_node(self) -> tuple[int, _T]:
+    async def _answer_from_only_node(self) -> tuple[int, T]:
         """Call the only node. No request can be hedged, so the attempts need no tasks of their own."""
         async for _ in self._backoff._replace(attempts=ATTEMPTS_MAX).schedule():
             try:
@@ -118,7 +116,7 @@ class Failover(Generic[_T]):
         self._attempts += 1
         self._restart_silence_timer()
 
-    async def _wait_for_response(self) -> tuple[int, _T] | None:
+    async def _wait_for_response(self) -> tuple[int, T] | None:
         """Wait for a response, or until it is time to try another node."""
         has_timeout = self._may_ask() or self._refusal is not None
         finished_tasks, _ = await asyncio.wait(

@@ -6,7 +6,7 @@ import logging
 import math
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 import msgspec
@@ -18,8 +18,6 @@ from consilium.client.rpc.encrypted_calls import CALL_BYTES_MAX, open_answer, se
 from consilium.client.rpc.transport import decode_answer, request, result_of
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
-
-_T = TypeVar("_T")
 
 ASK: Final = "institutions.ask"
 CLASSICAL_CACHED_S: Final = 60.0
@@ -66,14 +64,14 @@ class InstitutionCaller:
 _callers: Final[WeakKeyDictionary[RpcClient, InstitutionCaller]] = WeakKeyDictionary()
 
 
-async def ask_institution(
+async def ask_institution[T](
     rpc: RpcClient,
     institution: bytes,
     encryption_key: bytes,
     method: str,
     params: dict[str, Any],
-    result_type: type[_T],
-) -> _T:
+    result_type: type[T],
+) -> T:
     """Call a method on an institution's node through any node. docs/reference/rpc.md lists the available methods.
 
     `encryption_key` is the institution's key from the ledger.

@@ -8,7 +8,7 @@ extra request if the client has written nothing, or if the node is known to have
 from __future__ import annotations
 
 import contextlib
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consilium.client.rpc import values as values
 from consilium.client.rpc.transport import Connections, RemoteRefusal, decode_answer, post, request, result_of
@@ -59,8 +59,6 @@ NEVER_WAIT: Final = frozenset(
         "summary.open",
     }
 )
-
-_T = TypeVar("_T")
 
 
 class OwnWrites:
@@ -165,13 +163,13 @@ def _behind_error(url: str, certified_height: int, required_height: int) -> Remo
     )
 
 
-async def _call_node(
+async def _call_node[T](
     session: Connections,
     url: str,
     token: str | None,
     method: str,
     params: dict[str, Any],
-    result_type: type[_T],
-) -> _T:
+    result_type: type[T],
+) -> T:
     request_id, body = request(method, params)
     return result_of(decode_answer(await post(session, url, body, token), url), request_id, result_type, url)

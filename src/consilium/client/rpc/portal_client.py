@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consilium.client.rpc.client import RpcClient
 from consilium.ledger import codec
@@ -14,7 +14,6 @@ GUARDED: Final = frozenset({"events.list", "receipt.get", "state.get", "transact
 """The RPC methods that require a signed token on a portal listener."""
 
 _TOKEN: Final = Tag("consilium/portal-token/1")
-_T = TypeVar("_T")
 
 
 def token_digest(chain_id: bytes, key: bytes, time_ms: int) -> Digest:
@@ -36,19 +35,19 @@ class PortalClient(RpcClient):
         self._clock_ms = clock_ms
         self._sends_token = False
 
-    async def _call(self, method: str, params: dict[str, Any], result_type: type[_T], **options: Any) -> _T:
+    async def _call[T](self, method: str, params: dict[str, Any], result_type: type[T], **options: Any) -> T:
         call = super()._call
         return await self._call_authorised(
             method, lambda token: call(method, params | token, result_type, **options)
         )
 
-    async def _batch(self, method: str, params: Sequence[dict[str, Any]], result_type: type[_T]) -> list[_T]:
+    async def _batch[T](self, method: str, params: Sequence[dict[str, Any]], result_type: type[T]) -> list[T]:
         batch = super()._batch
         return await self._call_authorised(
             method, lambda token: batch(method, [call_params | token for call_params in params], result_type)
         )
 
-    async def _call_authorised(self, method: str, call: Callable[[dict[str, Any]], Awaitable[_T]]) -> _T:
+    async def _call_authorised[T](self, method: str, call: Callable[[dict[str, Any]], Awaitable[T]]) -> T:
         if method not in GUARDED:
             return await call({})
         # The listener of an earlier release accepts no token with a wait.

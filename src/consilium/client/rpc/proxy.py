@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from consilium.client.rpc import streaming
 from consilium.client.rpc.client import CALL_TIMEOUT_S, RpcClient
@@ -23,8 +23,6 @@ PIECE_BYTES_MAX: Final = 4 * 1024 * 1024
 """The largest envelope, or piece of one, that fits in a relayed response."""
 KEY_CACHED_S: Final = 60.0
 HEIGHT_POLL: Final = Retry(first_s=0.02, max_s=0.5)
-
-_T = TypeVar("_T")
 
 
 class ProxyClient(RpcClient):
@@ -78,15 +76,15 @@ class ProxyClient(RpcClient):
         limit = PIECE_BYTES_MAX if envelope_bytes_max is None else min(envelope_bytes_max, PIECE_BYTES_MAX)
         return await super().release(transaction, operation, signature, start, limit, proofs, only)
 
-    async def _call(
+    async def _call[T](
         self,
         method: str,
         params: dict[str, Any],
-        result_type: type[_T],
+        result_type: type[T],
         *,
         timeout_s: float | None = None,
         privileged: bool = False,
-    ) -> _T:
+    ) -> T:
         try:
             return await ask_institution(
                 self._proxy, self.institution, await self._current_key(), method, params, result_type

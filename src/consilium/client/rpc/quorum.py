@@ -53,7 +53,7 @@ class Quorum:
                         self._since_ms = (await self._status()).get("outage_since_ms")
                     self._confirmed_s = monotonic_s()
                     self._next_check_s = self._confirmed_s + FRESH_S
-                except (Refused, TimeoutError):
+                except Refused, TimeoutError:
                     self._next_check_s = monotonic_s() + (
                         SILENT_NODE_S if self._since_ms is None else FRESH_S
                     )

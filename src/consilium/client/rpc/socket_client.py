@@ -8,12 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from consilium.client.rpc.client import RpcClient
 from consilium.client.rpc.transport import ConnectionLost, RpcSocket
-
-_T = TypeVar("_T")
 
 
 class SocketClient(RpcClient):
@@ -33,15 +31,15 @@ class SocketClient(RpcClient):
             await websocket.__aexit__()
         await super().__aexit__(*error)
 
-    async def _call(
+    async def _call[T](
         self,
         method: str,
         params: dict[str, Any],
-        result_type: type[_T],
+        result_type: type[T],
         *,
         timeout_s: float | None = None,
         privileged: bool = False,
-    ) -> _T:
+    ) -> T:
         url, height = self.urls[0], self._own_writes.height
         if self._websocket is not None and self._own_writes.has_reached(url, method, height):
             limit_s = self._timeout_s if timeout_s is None else timeout_s
@@ -51,7 +49,7 @@ class SocketClient(RpcClient):
                 return response
         return await super()._call(method, params, result_type, timeout_s=timeout_s, privileged=privileged)
 
-    async def _batch(self, method: str, params: Sequence[dict[str, Any]], result_type: type[_T]) -> list[_T]:
+    async def _batch[T](self, method: str, params: Sequence[dict[str, Any]], result_type: type[T]) -> list[T]:
         url, height = self.urls[0], self._own_writes.height
         if self._websocket is not None and params and self._own_writes.has_reached(url, method, height):
             with suppress(ConnectionLost):

@@ -6,7 +6,7 @@ import asyncio
 import ssl
 from collections.abc import AsyncIterable, AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import urlsplit, urlunsplit
 
 import msgspec
@@ -31,7 +31,6 @@ PIECE_BYTES: Final = 64 * 1024
 NO_HEADERS: Final[Mapping[str, str]] = {}
 LARGE_PIECE_BYTES: Final = 1024 * 1024
 REFUSAL_BYTES_MAX: Final = 64 * 1024
-_T = TypeVar("_T")
 SIGNATURE_HEADER: Final = "Consilium-Signature"
 PARTIAL_HEADER: Final = "Consilium-Partial"
 
@@ -168,9 +167,9 @@ async def put_rest(
     await upload(url, f"/vault/{digest.hex()}", token, pieces, tls=tls, headers=headers)
 
 
-async def _download_json(
-    url: str, path: str, token: str | None, result_type: type[_T], tls: ssl.SSLContext | None
-) -> _T:
+async def _download_json[T](
+    url: str, path: str, token: str | None, result_type: type[T], tls: ssl.SSLContext | None
+) -> T:
     raw = bytearray()
     async for piece in download(url, path, token, tls):
         raw += piece
@@ -178,7 +177,7 @@ async def _download_json(
             break
     try:
         return msgspec.json.decode(raw, type=result_type)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         raise Refused(
             "rpc.remote_error", f"{stream_url(url, path)}: the response does not have the expected format"
         ) from None
@@ -254,7 +253,7 @@ def _released(response: aiohttp.ClientResponse, address: str) -> ReleasedRecord:
     try:
         partials = bytes.fromhex(response.headers[PARTIAL_HEADER])
         size = int(response.headers["Content-Range"].rpartition("/")[2])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise Refused(
             "rpc.remote_error",
             f"{address}: the response lacks the partial decryption or the envelope's length",
@@ -281,7 +280,7 @@ def _parse_error(raw: bytes, address: str, status: int) -> Refused:
     """Parse the error in an HTTP response body. Unknown codes become `rpc.remote_error`."""
     try:
         error_body = msgspec.json.decode(raw, type=_Refusals).error
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         code = "rpc.request_too_large" if status == 413 else "rpc.remote_error"
         return Refused(code, f"{address}: HTTP {status}")
     if error_body.code not in CATALOGUE:

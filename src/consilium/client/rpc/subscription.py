@@ -64,7 +64,7 @@ async def follow(
     give_up_s: float,
     monotonic: Callable[[], float],
     token: str | None = None,
-) -> AsyncGenerator[EventAt, None]:
+) -> AsyncGenerator[EventAt]:
     """Yield all events after the cursor indefinitely. Only the first URL receives `token`.
 
     Raises Refused `rpc.unreachable` after `give_up_s` without a node.
@@ -118,7 +118,7 @@ class _Stream:
         if subject is not None:
             self._params["subject"] = subject.hex()
 
-    async def at(self, url: str, token: str | None, timeout_s: float) -> AsyncGenerator[EventAt, None]:
+    async def at(self, url: str, token: str | None, timeout_s: float) -> AsyncGenerator[EventAt]:
         """Yield events from one connection.
 
         Raises ConnectionLost if it ends or subscribing times out, or the node's Refused.

@@ -14,7 +14,7 @@ import itertools
 import ssl
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 from urllib.parse import urlsplit, urlunsplit
 
 import msgspec
@@ -54,8 +54,6 @@ Socket: TypeAlias = "aiohttp.ClientWebSocketResponse[Literal[False]]"
 """A WebSocket that returns text frames as bytes."""
 Connections: TypeAlias = "aiohttp.ClientSession | LoopbackConnections"
 """A connection pool that `post` can use."""
-
-_T = TypeVar("_T")
 
 
 class RemoteRefusal(Refused):
@@ -111,7 +109,7 @@ def decode_answer(raw: bytes, url: str) -> Answer:
     """Decode a JSON-RPC message from a node. Raises Refused `rpc.remote_error`."""
     try:
         return decode_json(raw, Answer)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise Refused("rpc.remote_error", f"{url}: the response is not valid JSON-RPC") from None
 
 
@@ -122,14 +120,14 @@ def decode_answers(raw: bytes, url: str) -> list[Answer]:
     """
     try:
         decoded_message = decode_json(raw, _Answers)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise Refused("rpc.remote_error", f"{url}: the response is not valid JSON-RPC") from None
     return decoded_message if isinstance(decoded_message, list) else [decoded_message]
 
 
-def results_of(
-    responses: Sequence[Answer], request_ids: Sequence[int], result_type: type[_T], url: str
-) -> list[_T]:
+def results_of[T](
+    responses: Sequence[Answer], request_ids: Sequence[int], result_type: type[T], url: str
+) -> list[T]:
     """Return a batch's results in the order of the request ids `request_ids`. Raises the first error like
     `result_of`.
     """
@@ -143,7 +141,7 @@ def results_of(
     ]
 
 
-def result_of(response: Answer, request_id: int, result_type: type[_T], url: str) -> _T:
+def result_of[T](response: Answer, request_id: int, result_type: type[T], url: str) -> T:
     """Decode a call's result. Raises Refused with the node's code, or `rpc.remote_error`."""
     if response.error is not None:
         raise refusal_of(response.error)
@@ -331,15 +329,15 @@ class RpcSocket:
             self._reader.cancel()
             await asyncio.gather(self._reader, return_exceptions=True)
 
-    async def call(self, method: str, params: dict[str, Any], kind: type[_T], timeout_s: float) -> _T:
+    async def call[T](self, method: str, params: dict[str, Any], kind: type[T], timeout_s: float) -> T:
         """Make one call. Raises Refused (including `rpc.timeout`) or ConnectionLost."""
         request_id, body = request(method, params)
         (response,) = await self._exchange(method, request_id, body, timeout_s)
         return result_of(response, request_id, kind, self._url)
 
-    async def batch(
-        self, method: str, params: Sequence[dict[str, Any]], kind: type[_T], timeout_s: float
-    ) -> list[_T]:
+    async def batch[T](
+        self, method: str, params: Sequence[dict[str, Any]], kind: type[T], timeout_s: float
+    ) -> list[T]:
         """Call one method many times in a batch. The first error fails the whole batch. Raises like `call`."""
         request_ids, bodies = zip(*(request(method, call_params) for call_params in params), strict=True)
         responses = await self._exchange(method, request_ids[0], b"[" + b",".join(bodies) + b"]", timeout_s)

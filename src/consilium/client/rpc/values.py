@@ -10,15 +10,13 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, ClassVar, Final, Self, TypeVar
+from typing import Any, ClassVar, Final, Self
 
 import msgspec
 
 from consilium.ledger.block import Header
 from consilium.ledger.execution import Event
 from consilium.ledger.state import STATE_KEY_BYTES_MAX
-
-_T = TypeVar("_T")
 
 _HEX: Final = re.compile(r"[0-9a-f]*")
 _CURSOR: Final = re.compile(r"(-1|0|[1-9][0-9]{0,17})\.(-1|0|[1-9][0-9]{0,9})")
@@ -449,12 +447,12 @@ def encode_json(value: Any) -> bytes:
     return msgspec.json.encode(value, enc_hook=_encode_hook)
 
 
-def decode_json(raw: bytes | msgspec.Raw, kind: type[_T]) -> _T:
+def decode_json[T](raw: bytes | msgspec.Raw, kind: type[T]) -> T:
     """Decode JSON. Raises msgspec.DecodeError, UnicodeDecodeError or RecursionError on hostile or foreign bytes."""
     return msgspec.json.decode(raw, type=kind, dec_hook=_decode_hook)
 
 
-def from_json_value(json_value: object, target_type: type[_T]) -> _T:
+def from_json_value[T](json_value: object, target_type: type[T]) -> T:
     """Convert decoded JSON to a Struct. Raises msgspec.ValidationError with the location and the expected type."""
     return msgspec.convert(json_value, target_type, dec_hook=_decode_hook)
 

@@ -14,7 +14,7 @@ the ledger executes a signed transaction at most once.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, Generic, Literal, Protocol, TypeVar
+from typing import Final, Literal, Protocol
 
 from consilium.client import private_data
 from consilium.client.rpc import Committed, RpcClient
@@ -46,22 +46,17 @@ class Entry(Protocol):
         """The signed transaction."""
 
 
-_E = TypeVar("_E", bound=Entry)
-_E_contra = TypeVar("_E_contra", bound=Entry, contravariant=True)
-_T = TypeVar("_T")
-
-
-class OutboxStore(Protocol[_E_contra]):
+class OutboxStore[E: Entry](Protocol):
     """Durable storage for outbox entries. Its owner reads pending entries back and passes them to `Outbox.resume`."""
 
-    async def save(self, entry: _E_contra, /) -> None:
+    async def save(self, entry: E, /) -> None:
         """Store the entry durably. A batching session may call this again, to replace a rejected transaction."""
 
-    async def settle(self, entry: _E_contra, outcome: Outcome, /) -> None:
+    async def settle(self, entry: E, outcome: Outcome, /) -> None:
         """Remove the entry, and confirm or undo the local changes that depend on it. This must be idempotent."""
 
 
-class Outbox(Generic[_E]):
+class Outbox[E: Entry]:
     """Tracks one transaction at a time, from signing to its final outcome.
 
     Args:
@@ -74,13 +69,13 @@ class Outbox(Generic[_E]):
     """
 
     def __init__(
-        self, session: Session, store: OutboxStore[_E] | Callable[[_E], Awaitable[None]] | None = None
+        self, session: Session, store: OutboxStore[E] | Callable[[E], Awaitable[None]] | None = None
     ) -> None:
         self._session = session
         self._store = store
-        self.pending: _E | None = None
+        self.pending: E | None = None
 
-    async def submit(self, operations: Sequence[Operation], make_entry: Callable[[bytes], _E]) -> Committed:
+    async def submit(self, operations: Sequence[Operation], make_entry: Callable[[bytes], E]) -> Committed:
         """Sign the operations, save `make_entry(signed transaction)`, submit, and wait until the commit is certified.
 
         Call `complete` afterwards. Raises as `Session.submit` does.
@@ -89,7 +84,7 @@ class Outbox(Generic[_E]):
             lambda keep: self._session.submit(operations, certified=True, keep=keep), make_entry
         )
 
-    async def run(self, call: Callable[[Keep], Awaitable[_T]], make_entry: Callable[[bytes], _E]) -> _T:
+    async def run[T](self, call: Callable[[Keep], Awaitable[T]], make_entry: Callable[[bytes], E]) -> T:
         """Call an SDK function that takes a `keep=` callback, and save its signed transaction as `submit` does.
 
         The saved transaction must be the last one that the function submits.
@@ -108,7 +103,7 @@ class Outbox(Generic[_E]):
                 await self._settle("rejected")
             raise
 
-    async def resubmit(self, entry: _E) -> Committed:
+    async def resubmit(self, entry: E) -> Committed:
         """Submit a saved entry again, and wait until the commit is certified. Call `complete` afterwards.
 
         Raises:
@@ -127,7 +122,7 @@ class Outbox(Generic[_E]):
                 await self._settle("expired")
             raise
 
-    async def resume(self, entry: _E) -> Committed | None:
+    async def resume(self, entry: E) -> Committed | None:
         """Resubmit a saved entry.
 
         Return None if its transaction was rejected or has expired, so that a retry is safe.

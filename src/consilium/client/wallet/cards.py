@@ -93,7 +93,7 @@ def read_card(text: str) -> Card:
     normalised_text = re.sub(r"[\s-]+", "", text).upper()
     try:
         raw = base64.b32decode(normalised_text)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise Refused(
             "patients.bad_card", f"the card is not valid; it has {len(normalised_text)} characters"
         ) from None

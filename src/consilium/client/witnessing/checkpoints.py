@@ -176,7 +176,7 @@ class Checkpoint:
             MLDSA44PublicKey.from_public_bytes(key.public).verify(
                 signature.value[KEY_ID_BYTES + TIME_BYTES :], message
             )
-        except (InvalidSignature, ValueError):
+        except InvalidSignature, ValueError:
             return False
         return True
 

@@ -58,7 +58,7 @@ class Hl7Sender(Section, frozen=True):
         time_zone_of(self.time_zone)
         try:
             is_usable = not self.charset or codecs.encode("MSH|", self.charset) == b"MSH|"
-        except (LookupError, ValueError, TypeError):
+        except LookupError, ValueError, TypeError:
             is_usable = False
         if not is_usable:
             raise ValueError('Expected a charset that extends ASCII, such as "iso-8859-1" or "utf-8"')

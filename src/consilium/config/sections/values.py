@@ -28,7 +28,7 @@ def time_zone_of(name: str) -> ZoneInfo | None:
     """Return the IANA time zone with this name, or None for an empty name. Raises ValueError if it is unknown."""
     try:
         return ZoneInfo(name) if name else None
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise ValueError('Expected an IANA name as time_zone, such as "Europe/Berlin"') from None
 
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import IntEnum
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.private_data_kinds import LetterKind
@@ -26,8 +26,6 @@ from consilium.ledger.state import Overlay, StateReader
 from consilium.ledger.weight import Weight
 
 DECODE_CACHE_MAX: Final = 2_048
-
-_W = TypeVar("_W", bound=codec.Wire)
 
 
 class Rank(IntEnum):
@@ -99,7 +97,7 @@ class EventKind:
 
 
 @dataclass(frozen=True, slots=True)
-class Slot(Generic[_W]):
+class Slot[W: codec.Wire]:
     """A family of state entries whose values have the type `kind`.
 
     Each key is `prefix` followed by fixed-width parts. `parts` gives their widths in bytes.
@@ -107,9 +105,9 @@ class Slot(Generic[_W]):
 
     prefix: bytes
     parts: tuple[int, ...]
-    kind: type[_W]
+    kind: type[W]
     bytes_max: int
-    memory: dict[bytes, _W] = field(default_factory=dict, init=False, repr=False, compare=False)
+    memory: dict[bytes, W] = field(default_factory=dict, init=False, repr=False, compare=False)
     """A cache of decoded values keyed by their bytes, so that frequently read entries are decoded once."""
     width: int = field(init=False, repr=False, compare=False)
     """The width of the key's only part, or -1 if the key does not have exactly one part.
@@ -130,11 +128,11 @@ class Slot(Generic[_W]):
             raise ValueError(f"a key of {self.kind.__name__} has parts of {self.parts} bytes")
         return b"".join((self.prefix, *parts))
 
-    def decode(self, raw: bytes) -> _W:
+    def decode(self, raw: bytes) -> W:
         """Decode a stored value. Raises Refused `codec.*`."""
         return codec.decode(raw, self.kind, self.bytes_max)
 
-    def get(self, state: StateReader, *parts: bytes) -> _W | None:
+    def get(self, state: StateReader, *parts: bytes) -> W | None:
         """Return the stored value, or None. Raises InvariantBroken if the stored bytes do not decode."""
         if len(parts) == 1 and len(parts[0]) == self.width:
             raw = state.get(self.prefix + parts[0])
@@ -155,13 +153,13 @@ class Slot(Generic[_W]):
             self.memory[raw] = value
         return value
 
-    def put(self, state: Overlay, value: _W, *parts: bytes) -> None:
+    def put(self, state: Overlay, value: W, *parts: bytes) -> None:
         """Write a value. Raises ValueError if it exceeds its bounds."""
         raw = self.encode(value)
         has_single_part = len(parts) == 1 and len(parts[0]) == self.width
         state.put(self.prefix + parts[0] if has_single_part else self.key(*parts), raw)
 
-    def encode(self, value: _W) -> bytes:
+    def encode(self, value: W) -> bytes:
         """Encode a value for the state. Raises ValueError if it exceeds its bounds.
 
         Constructing a Struct does not check bounds, so this decodes the value once. An invalid value would
@@ -173,9 +171,9 @@ class Slot(Generic[_W]):
         return raw
 
 
-def application_slot(
-    application: str, what: str, parts: tuple[int, ...], kind: type[_W], bytes_max: int
-) -> Slot[_W]:
+def application_slot[W: codec.Wire](
+    application: str, what: str, parts: tuple[int, ...], kind: type[W], bytes_max: int
+) -> Slot[W]:
     """Create an application's slot, with a prefix derived from the application's name and `what`."""
     return Slot(keys.prefix_of(application, what), parts, kind, bytes_max)
 

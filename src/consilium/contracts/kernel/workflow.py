@@ -24,7 +24,7 @@ Contracts have no timers. A timeout is modelled as a transition that becomes ava
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -38,8 +38,6 @@ ANYBODY: Final = None
 """Marks a state transition that any sender may make. The handler must then check something else, such as a signature by
 the object's own key.
 """
-
-_T = TypeVar("_T", bound=codec.Wire)
 
 
 class Move(NamedTuple):
@@ -56,10 +54,10 @@ class Move(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Workflow(Generic[_T]):
+class Workflow[T: codec.Wire]:
     """The allowed state transitions of objects of type `kind`, whose state is in the field `state`."""
 
-    kind: type[_T]
+    kind: type[T]
     refusal: Refusal
     moves: tuple[Move, ...]
 
@@ -69,7 +67,7 @@ class Workflow(Generic[_T]):
         if missing_fields:
             raise ValueError(f"{self.kind.__name__} has no {', '.join(missing_fields)}")
 
-    def move(self, thing: _T, after: str, context: OperationContext) -> _T:
+    def move(self, thing: T, after: str, context: OperationContext) -> T:
         """Return a copy of the object in state `after`.
 
         Raises `refusal`, listing the transitions that are possible instead.

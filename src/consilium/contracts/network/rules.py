@@ -18,7 +18,7 @@ newest version.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 
@@ -61,8 +61,6 @@ AHEAD_MS_MAX: Final = 365 * 24 * 60 * 60 * 1000
 FIRST_VOTES_MAX: Final = 64
 """The number of attempts that a first-release network has to vote for protocol version 2."""
 _FIRST_VOTE: Final = Tag("consilium/rules/2")
-
-_S = TypeVar("_S", "Switch", "Switched")
 
 
 class FoundRules(codec.Wire, frozen=True):
@@ -331,7 +329,7 @@ def _store_switch(new_upgrade: Switch, event_kind: EventKind, context: Operation
     return event
 
 
-def _sort_by_activation(upgrades: list[_S]) -> list[_S]:
+def _sort_by_activation[S: (Switch, Switched)](upgrades: list[S]) -> list[S]:
     return sorted(upgrades, key=lambda upgrade: upgrade.from_ms)
 
 

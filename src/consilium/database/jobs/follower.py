@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from functools import cache, partial
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -32,9 +32,6 @@ SAVE_AFTER_EVENTS: Final = 1_000
 OUTAGES_PER_EVENT_MAX: Final = 5
 """An event that keeps meeting an outage, although the node delivers it, is set aside. Another member may be down."""
 
-_Findings = TypeVar("_Findings")
-_Value = TypeVar("_Value")
-
 
 class _StoredEvent(msgspec.Struct, frozen=True):
     bookmark: str
@@ -42,7 +39,7 @@ class _StoredEvent(msgspec.Struct, frozen=True):
 
 
 @dataclass(kw_only=True, eq=False)
-class Follower(Generic[_Findings]):
+class Follower[Findings]:
     """Finds what each certified event means, and stores that in one transaction with the bookmark.
 
     If an event fails, the follower stores it and moves on. It then tries that event again, and keeps later events
@@ -70,8 +67,8 @@ class Follower(Generic[_Findings]):
     kinds: Sequence[str]
     load_bookmark: Callable[[DatabaseTransaction], str | None]
     save_bookmark: Callable[[DatabaseTransaction, str], object]
-    find: Callable[[EventAt], Awaitable[_Findings | None]]
-    apply: Callable[[DatabaseTransaction, _Findings], object]
+    find: Callable[[EventAt], Awaitable[Findings | None]]
+    apply: Callable[[DatabaseTransaction, Findings], object]
     patient_of: Callable[[Event], bytes | None]
     order_by: Callable[[Event], bytes | None] = lambda _: None
     on_applied: Callable[[], object] = lambda: None
@@ -166,7 +163,7 @@ class Follower(Generic[_Findings]):
             is_discardable=self.is_discardable,
         )
 
-    def _read(self, read: Callable[[DatabaseTransaction], _Value]) -> _Value:
+    def _read[Value](self, read: Callable[[DatabaseTransaction], Value]) -> Value:
         with self.database.read() as transaction:
             return read(transaction)
 
@@ -174,7 +171,7 @@ class Follower(Generic[_Findings]):
         self,
         bookmark: Bookmark,
         item: JobItem | None,
-        findings: _Findings | None,
+        findings: Findings | None,
         error: BaseException | None,
         *,
         is_held: bool = False,

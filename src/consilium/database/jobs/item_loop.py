@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 import sqlalchemy as sa
@@ -26,7 +26,6 @@ NO_FAILURES_TRUSTED_S: Final = 20.0
 """How long a job without items assumes that no other process has stored a failure, which it would only delete."""
 LISTS_MAX: Final = 1_000
 
-_Item = TypeVar("_Item")
 _FAILURES: Final = sa.select(ITEMS.c.item, ITEMS.c.due_ms, ITEMS.c.is_discarded).where(
     ITEMS.c.job == sa.bindparam("of_job")
 )
@@ -72,20 +71,20 @@ async def forget_failures(database: Database, job: str) -> None:
         _jobs_without_failures(database)[job] = True
 
 
-async def for_each(
+async def for_each[Item](
     database: Database,
     job: str,
-    items: Iterable[_Item],
-    handle: Callable[[_Item], Awaitable[object]],
+    items: Iterable[Item],
+    handle: Callable[[Item], Awaitable[object]],
     *,
-    identify: Callable[[_Item], ItemId],
+    identify: Callable[[Item], ItemId],
     clock_ms: Callable[[], int],
     is_complete: bool = True,
     items_at_once: int = 1,
     timeout_s: float = ITEM_TIMEOUT_S,
     retry: Retry | Callable[[BaseException], Retry] = failed_items.RETRY,
     delay_s_max: float | None = None,
-    discard: Callable[[_Item], Awaitable[object]] | None = None,
+    discard: Callable[[Item], Awaitable[object]] | None = None,
 ) -> int:
     """Handle items, and return how many have succeeded. Store each failure, and skip that item until it is due again.
 
@@ -108,7 +107,7 @@ async def for_each(
                 delays = retry if isinstance(retry, Retry) else retry(error)
                 failed_items.record(transaction, job_item, error, clock_ms(), delays, delay_s_max)
 
-    async def attempt_item(job_item: JobItem, item: _Item) -> BaseException | None:
+    async def attempt_item(job_item: JobItem, item: Item) -> BaseException | None:
         async def work() -> None:
             is_discarded = job_item.key in failures and failures[job_item.key].is_discarded
             await (discard if discard and is_discarded else handle)(item)

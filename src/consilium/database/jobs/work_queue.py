@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, Final, Generic, TypeAlias, TypeVar, cast
+from typing import Any, Final, TypeAlias, cast
 
 import msgspec
 import sqlalchemy as sa
@@ -39,23 +39,22 @@ RENEW_BEFORE_MS: Final = 30_000
 RELEASE_TIMEOUT_S: Final = 2.0
 """How long a process that stops waits to give up its claims."""
 
-_Item = TypeVar("_Item")
 _Key: TypeAlias = tuple[Any, ...]
 
 
 @dataclass(slots=True)
-class _Claim(Generic[_Item]):
+class _Claim[Item]:
     key: _Key
     item: JobItem
     until_ms: int
     has_failed: bool
     is_retry: bool
-    value: _Item | None = None
+    value: Item | None = None
     error: BaseException | None = None
 
 
 @dataclass(kw_only=True, eq=False)
-class WorkQueue(Generic[_Item]):
+class WorkQueue[Item]:
     """Claims due rows by moving their due time, and handles several items at once.
 
     A claim survives a crash, and keeps other gateways away until it expires. If an item fails, its rows stay, and
@@ -82,8 +81,8 @@ class WorkQueue(Generic[_Item]):
     database: Database
     clock_ms: Callable[[], int]
     table: sa.Table
-    read: Callable[[DatabaseTransaction, Sequence[sa.Row[Any]]], _Item]
-    handle: Callable[[_Item], Awaitable[object]]
+    read: Callable[[DatabaseTransaction, Sequence[sa.Row[Any]]], Item]
+    handle: Callable[[Item], Awaitable[object]]
     key: Sequence[str] = ()
     due_column: str = "due_ms"
     condition: sa.ColumnElement[bool] = field(default_factory=sa.true)
@@ -117,7 +116,7 @@ class WorkQueue(Generic[_Item]):
         self._delete_item = self.table.delete().where(is_item)
         self._progress = JobProgress(self.name)
         self._has_work = asyncio.Event()
-        self._running: dict[_Key, _Claim[_Item]] = {}
+        self._running: dict[_Key, _Claim[Item]] = {}
         self._resume_s = 0.0
         self._claim_s = ITEM_TIMEOUT_S if self.renews_claims else self.timeout_s
 
@@ -161,7 +160,7 @@ class WorkQueue(Generic[_Item]):
         finally:
             await self._release_claims()
 
-    async def _claim_due(self, skipped_keys: Collection[_Key] = ()) -> list[_Claim[_Item]]:
+    async def _claim_due(self, skipped_keys: Collection[_Key] = ()) -> list[_Claim[Item]]:
         now_ms, running = self.clock_ms(), [*self._running.values()]
         oldest_ms, keys = await self.database.query_grouped(self._due_keys, now_ms, running, skipped_keys)
         if oldest_ms is not None:  # A new row may have the due time 0.
@@ -177,7 +176,7 @@ class WorkQueue(Generic[_Item]):
         return claims
 
     def _due_keys(
-        self, now_ms: int, running: Sequence[_Claim[_Item]], skipped_keys: Collection[_Key]
+        self, now_ms: int, running: Sequence[_Claim[Item]], skipped_keys: Collection[_Key]
     ) -> tuple[int | None, dict[_Key, bool]]:
         """Return the oldest due time, and the keys for the free places, each with whether it is a retry."""
         free_count = self.items_at_once - len(running)
@@ -206,7 +205,7 @@ class WorkQueue(Generic[_Item]):
                     break
         return oldest_ms, keys
 
-    def _claim(self, keys: Mapping[_Key, bool]) -> list[_Claim[_Item]]:
+    def _claim(self, keys: Mapping[_Key, bool]) -> list[_Claim[Item]]:
         now_ms, claims = self.clock_ms(), []
         with self.database.write() as transaction:
             for key, is_retry in keys.items():
@@ -215,7 +214,7 @@ class WorkQueue(Generic[_Item]):
                     continue
                 item = self._item_for(key, getattr(rows[0], PATIENT, None))
                 has_failed = failed_items.find(transaction, item) is not None
-                claim = _Claim[_Item](key, item, claim_until_ms(now_ms, self._claim_s), has_failed, is_retry)
+                claim = _Claim[Item](key, item, claim_until_ms(now_ms, self._claim_s), has_failed, is_retry)
                 transaction.execute(self._update_item, {**_parameters(key), self.due_column: claim.until_ms})
                 try:
                     with transaction.savepoint():
@@ -230,8 +229,8 @@ class WorkQueue(Generic[_Item]):
         item_key = self.database.lookup("jobs.row", payload)
         return JobItem(self.name, item_key, patient, payload, None, self.is_discardable)
 
-    async def _work_on(self, claim: _Claim[_Item]) -> None:
-        error = claim.error or await attempt(self.handle(cast(_Item, claim.value)), self.timeout_s)
+    async def _work_on(self, claim: _Claim[Item]) -> None:
+        error = claim.error or await attempt(self.handle(cast(Item, claim.value)), self.timeout_s)
         if error is not None:
             self._progress.note_item_failure(error)
         else:
@@ -243,7 +242,7 @@ class WorkQueue(Generic[_Item]):
         del self._running[claim.key]
         self.wake()
 
-    def _store_outcome(self, claim: _Claim[_Item], error: BaseException | None) -> None:
+    def _store_outcome(self, claim: _Claim[Item], error: BaseException | None) -> None:
         with self.database.write() as transaction:
             if error is None or not transaction.execute(self._select_item, _parameters(claim.key)).first():
                 failed_items.finish(transaction, claim.item)
@@ -255,7 +254,7 @@ class WorkQueue(Generic[_Item]):
                 self._move_claimed(transaction, claim, due_ms)
 
     def _move_claimed(
-        self, transaction: DatabaseTransaction, claim: _Claim[_Item], due_ms: int | None
+        self, transaction: DatabaseTransaction, claim: _Claim[Item], due_ms: int | None
     ) -> None:
         """Set the due time of a claim's rows. A row that was written in the meantime keeps its own."""
         values = {**_parameters(claim.key), "claim_ms": claim.until_ms, self.due_column: due_ms}

@@ -125,7 +125,7 @@ def _plan(definition: Resource, root: Action, options: Options) -> Json:
     try:
         placements = schedule(root, Frame(start, Due.on(options.horizon, options.zone).as_limit))
         goals = [_goal(goal, number, options) for number, goal in enumerate(definition.get("goal", ()), 1)]
-    except (ValueError, ArithmeticError):
+    except ValueError, ArithmeticError:
         raise unsupported("a date of the plan is out of range") from None
     validity = definition.get("effectivePeriod", {})
     if (

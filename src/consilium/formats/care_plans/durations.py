@@ -6,7 +6,7 @@ import calendar
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from decimal import Decimal
 from fractions import Fraction
-from typing import Any, Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple
 
 from consilium.formats import dates, errors  # noqa: F401 (declares `care_plan.unsupported`)
 from consilium.formats.fhir import values
@@ -28,7 +28,6 @@ _DECIMAL_PLACES: Final = 9
 """These two limits keep a number such as 1e-999999 from becoming a huge fraction."""
 
 Clock = Literal["unknown", "known", "stated"]
-_Day = TypeVar("_Day", bound=date)
 
 
 def unsupported(reason: str) -> Refused:
@@ -69,7 +68,7 @@ class Duration(NamedTuple):
         """Return a multiple of this duration."""
         return Duration(self.amount * factor, self.unit)
 
-    def after(self, start: _Day) -> _Day:
+    def after[Day: date](self, start: Day) -> Day:
         """Add this duration to a day or a time. Whole months follow the calendar, and hours follow the local clock."""
         months, fraction = divmod(self.amount * _MONTHS.get(self.unit, 0), 1)
         seconds = fraction * _SECONDS_PER_MONTH + self.amount * _SECONDS.get(self.unit, 0)

@@ -14,7 +14,7 @@ from consilium.formats.clinical.decisions import (
     decision_of,
 )
 from consilium.formats.clinical.medications import MedicationGroup, medication_list, read_medications
-from consilium.formats.clinical.records import AnyRecord, EntryT, Record, dosage_steps
+from consilium.formats.clinical.records import AnyRecord, Record, RecordedResource, dosage_steps
 from consilium.formats.clinical.states import MedicationStates, Overruling
 from consilium.formats.clinical.substance_names import substance_key
 from consilium.formats.fhir.display import date_at
@@ -62,14 +62,18 @@ def review(reviewer: Resource, instant: str) -> dict[str, Any]:
     }
 
 
-def current_among(records: Sequence[Record[EntryT]], now_ms: int) -> list[Record[EntryT]]:
+def current_among[EntryT: RecordedResource](
+    records: Sequence[Record[EntryT]], now_ms: int
+) -> list[Record[EntryT]]:
     """Return the records that keep a medicine on the list of a reader who sees only these, newest first."""
     references = References(record.resource for record in records)
     listed = medication_list(records, lambda url: references.resolve({"reference": url}, {}), date_at(now_ms))
     return [record for group in listed.groups if group.shown for record in group.basis]
 
 
-def overruling_among(order: EntryT, entries: Sequence[EntryT], now_ms: int) -> Overruling[EntryT] | None:
+def overruling_among[EntryT: RecordedResource](
+    order: EntryT, entries: Sequence[EntryT], now_ms: int
+) -> Overruling[EntryT] | None:
     """Return what would overrule an order in a chart that also has these confirmed entries."""
     references, now = References(entry.resource for entry in entries), date_at(now_ms)
 

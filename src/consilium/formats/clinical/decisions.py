@@ -8,10 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from datetime import timedelta
-from typing import Final, Generic
+from typing import Final
 
 from consilium.formats.clinical.order_links import OrderLinks, identifiers_of
-from consilium.formats.clinical.records import AnyRecord, EntryT, Finder, Record, modifier_urls, resolve
+from consilium.formats.clinical.records import (
+    AnyRecord,
+    Finder,
+    Record,
+    RecordedResource,
+    modifier_urls,
+    resolve,
+)
 from consilium.formats.clinical.substance_names import medication_keys, substance_key
 from consilium.formats.fhir.display import ClinicalDate, clinical_date, select
 from consilium.formats.fhir.values import Resource, parts, text
@@ -53,7 +60,7 @@ def asserted_date(record: AnyRecord) -> ClinicalDate:
     return clinical_date(record.resource.get("dateAsserted")) or record.date
 
 
-class Decisions(Generic[EntryT]):
+class Decisions[EntryT: RecordedResource]:
     """The decisions among a chart's confirmed records. A patient's own record is never a decision."""
 
     def __init__(self, records: Iterable[Record[EntryT]], links: OrderLinks[EntryT], find: Finder) -> None:

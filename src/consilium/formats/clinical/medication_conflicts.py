@@ -16,11 +16,11 @@ from consilium.formats.clinical.medications import (
 )
 from consilium.formats.clinical.order_links import OrderLinks, has_expired, strength_of, substances_of
 from consilium.formats.clinical.reconcile import Reconciled, dispute_text, group_title, with_absences
-from consilium.formats.clinical.records import AnyRecord, EntryT, Finder, Record, fold
+from consilium.formats.clinical.records import AnyRecord, Finder, Record, RecordedResource, fold
 from consilium.formats.fhir.display import ClinicalDate, clinical_date, join, select
 
 
-def reconcile_medications(
+def reconcile_medications[EntryT: RecordedResource](
     records: Sequence[Record[EntryT]], now: ClinicalDate, find: Finder
 ) -> Reconciled[EntryT]:
     """Return the medication list with its contradictions. The records are confirmed, valid and newest first."""
@@ -70,7 +70,9 @@ def _dosage_conflicts(line: Sequence[AnyRecord]) -> Iterator[str]:
         yield f"{group_title(line)} has current records with different strengths."
 
 
-def _overlaps(lines: Sequence[list[Record[EntryT]]], links: OrderLinks[EntryT]) -> Iterator[str]:
+def _overlaps[EntryT: RecordedResource](
+    lines: Sequence[list[Record[EntryT]]], links: OrderLinks[EntryT]
+) -> Iterator[str]:
     """Report medications with the same substance, and those that an order for another medication replaces."""
     titles_by_substance: dict[str, list[str]] = {}
     for line in lines:
@@ -87,7 +89,9 @@ def _overlaps(lines: Sequence[list[Record[EntryT]]], links: OrderLinks[EntryT]) 
             )
 
 
-def _prohibition_conflicts(groups: Sequence[MedicationGroup[EntryT]]) -> Iterator[str]:
+def _prohibition_conflicts[EntryT: RecordedResource](
+    groups: Sequence[MedicationGroup[EntryT]],
+) -> Iterator[str]:
     """Report current medications that an order prohibits. Another strength has another code, so substances count."""
     for prohibited_group in (group for group in groups if group.prohibitions):
         order = prohibited_group.prohibitions[0]
@@ -112,7 +116,7 @@ def _stop_date(record: AnyRecord) -> ClinicalDate:
     return next(filter(None, map(clinical_date, date_values)), record.date)
 
 
-def _denies(
+def _denies[EntryT: RecordedResource](
     record: Record[EntryT], shown: Sequence[Record[EntryT]], medications: MedicationList[EntryT]
 ) -> bool:
     """Return whether a record says that a listed medication has ended, and no later decision has settled that."""

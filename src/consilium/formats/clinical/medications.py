@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final, Generic
+from typing import Final
 
 from consilium.formats.clinical.courses import days_of
 from consilium.formats.clinical.decisions import Decisions
@@ -20,9 +20,9 @@ from consilium.formats.clinical.reconcile import (
 )
 from consilium.formats.clinical.records import (
     AnyRecord,
-    EntryT,
     Finder,
     Record,
+    RecordedResource,
     dosage_steps,
     modifier_urls,
     newest_first,
@@ -37,7 +37,7 @@ SUPPLY_DEFAULT_DAYS: Final = 90
 
 
 @dataclass(frozen=True, slots=True)
-class MedicationGroup(Generic[EntryT]):
+class MedicationGroup[EntryT: RecordedResource]:
     """The records about one medication, newest first.
 
     Attributes:
@@ -66,7 +66,7 @@ class MedicationGroup(Generic[EntryT]):
 
 
 @dataclass(frozen=True, slots=True)
-class MedicationList(Generic[EntryT]):
+class MedicationList[EntryT: RecordedResource]:
     """A chart's medications, with the references and decisions from which they follow."""
 
     groups: list[MedicationGroup[EntryT]]
@@ -74,7 +74,9 @@ class MedicationList(Generic[EntryT]):
     decisions: Decisions[EntryT]
 
 
-def read_medications(entries: Iterable[EntryT], find: Finder, now: ClinicalDate) -> list[Record[EntryT]]:
+def read_medications[EntryT: RecordedResource](
+    entries: Iterable[EntryT], find: Finder, now: ClinicalDate
+) -> list[Record[EntryT]]:
     """Return the valid medication records among a chart's entries, newest first."""
     records = (
         read_record(entry, find, now)
@@ -86,7 +88,7 @@ def read_medications(entries: Iterable[EntryT], find: Finder, now: ClinicalDate)
     )
 
 
-def medication_list(
+def medication_list[EntryT: RecordedResource](
     records: Sequence[Record[EntryT]], find: Finder, now: ClinicalDate, *, is_confirmed: bool = True
 ) -> MedicationList[EntryT]:
     """Group valid records by medication, and decide which are current.
@@ -99,7 +101,7 @@ def medication_list(
     return MedicationList([_medication(group, links, decisions, now) for group in groups], links, decisions)
 
 
-def _medication(
+def _medication[EntryT: RecordedResource](
     records: list[Record[EntryT]], links: OrderLinks[EntryT], decisions: Decisions[EntryT], now: ClinicalDate
 ) -> MedicationGroup[EntryT]:
     prohibitions = [record for record in records if record.is_prohibition and is_in_effect(record)]
@@ -144,7 +146,7 @@ def _medication(
     )
 
 
-def _is_followed(
+def _is_followed[EntryT: RecordedResource](
     decision: Record[EntryT],
     records: list[Record[EntryT]],
     standing: list[Record[EntryT]],
@@ -160,7 +162,7 @@ def _is_followed(
     )
 
 
-def _represents(
+def _represents[EntryT: RecordedResource](
     decision: Record[EntryT],
     records: list[Record[EntryT]],
     standing: list[Record[EntryT]],
@@ -188,7 +190,9 @@ def _represents(
     )
 
 
-def _shown(current: list[Record[EntryT]], links: OrderLinks[EntryT]) -> list[Record[EntryT]]:
+def _shown[EntryT: RecordedResource](
+    current: list[Record[EntryT]], links: OrderLinks[EntryT]
+) -> list[Record[EntryT]]:
     """Prefer orders and statements to supplies, and a refill's supplies to earlier ones. Each order counts once.
 
     The patient's own reports come last.
@@ -214,14 +218,16 @@ def is_supply(record: AnyRecord) -> bool:
     return record.type == "MedicationDispense"
 
 
-def stopped_order_of(record: Record[EntryT], links: OrderLinks[EntryT]) -> Record[EntryT] | None:
+def stopped_order_of[EntryT: RecordedResource](
+    record: Record[EntryT], links: OrderLinks[EntryT]
+) -> Record[EntryT] | None:
     """Return a record's order, or the last refill of that order, if its author has stopped it."""
     *_, order = links.orders_since(record)
     is_stopped = order.type == "MedicationRequest" and order.has("stopped", "cancelled")
     return order if is_stopped and not has_expired(order) else None
 
 
-def _follows_stop(supply: Record[EntryT], links: OrderLinks[EntryT]) -> bool:
+def _follows_stop[EntryT: RecordedResource](supply: Record[EntryT], links: OrderLinks[EntryT]) -> bool:
     order = stopped_order_of(supply, links)
     return order is not None and supply.own_date is not None and stop_date_of(order).is_before(supply.date)
 
@@ -240,7 +246,9 @@ def is_current_medication(record: AnyRecord, now: ClinicalDate) -> bool:
     return record.has("completed") and (now.start - record.date.start).days < days + 1
 
 
-def _overrides(order: AnyRecord, record: Record[EntryT], links: OrderLinks[EntryT]) -> bool:
+def _overrides[EntryT: RecordedResource](
+    order: AnyRecord, record: Record[EntryT], links: OrderLinks[EntryT]
+) -> bool:
     """Return whether an order not to give a medication is unconditional, in force, and later than a record."""
     is_unconditional = (
         order.statuses == ("active",) and not order.has("plan") and not any(modifier_urls(order.resource))

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from typing import Any, Final, Generic
+from typing import Any, Final
 
 from consilium.formats.clinical.reconcile import DisjointSets
-from consilium.formats.clinical.records import AnyRecord, EntryT, Finder, Record, fold, resolve
+from consilium.formats.clinical.records import AnyRecord, Finder, Record, RecordedResource, fold, resolve
 from consilium.formats.clinical.substance_names import medication_keys
 from consilium.formats.fhir.display import ClinicalDate, clinical_date, date_at, recorded_name, select
 from consilium.formats.fhir.values import parts, text
@@ -26,7 +26,7 @@ ORDER_DEFAULT_DAYS: Final = 366
 _STRENGTH: Final = re.compile(r"(\d+(?:[.,]\d+)?) ?(?:mg|mcg|[u\u03bc]g|g)\b")
 
 
-class OrderLinks(Generic[EntryT]):
+class OrderLinks[EntryT: RecordedResource]:
     """The references between a chart's medication records, which are given newest first.
 
     Orders for one medication that share an identifier are copies, and the first of them stands for all.

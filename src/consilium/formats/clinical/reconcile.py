@@ -8,9 +8,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Generic
+from typing import Final
 
-from consilium.formats.clinical.records import AnyRecord, EntryT, Record, fold, status_text
+from consilium.formats.clinical.records import AnyRecord, Record, RecordedResource, fold, status_text
 from consilium.formats.fhir.display import ClinicalDate, join, recorded_name, select
 
 INCOMPLETE_NOTICE: Final = (
@@ -78,7 +78,7 @@ Conflicts = Callable[[AnyRecord, Sequence[AnyRecord]], bool]
 
 
 @dataclass(slots=True)
-class Reconciled(Generic[EntryT]):
+class Reconciled[EntryT: RecordedResource]:
     """A reconciled list.
 
     Attributes:
@@ -159,7 +159,7 @@ def is_in_effect(record: AnyRecord) -> bool:
     return not record.ended_on and not record.has(*_NOT_IN_EFFECT)
 
 
-def group_records(
+def group_records[EntryT: RecordedResource](
     records: Sequence[Record[EntryT]],
     qualifier: Callable[[AnyRecord], str] = lambda _: "",
     links: Iterable[tuple[AnyRecord, AnyRecord]] = (),
@@ -194,7 +194,7 @@ def dispute_text(group: Sequence[AnyRecord], denial: AnyRecord, date: ClinicalDa
     return f'{group_title(group)} is recorded as current, but a record of {date.day} says "{status}".'
 
 
-def with_absences(
+def with_absences[EntryT: RecordedResource](
     reconciled: Reconciled[EntryT],
     records: Sequence[Record[EntryT]],
     conflicts: Conflicts = lambda statement, group: not statement.date.is_before(group[0].date),

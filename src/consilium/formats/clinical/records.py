@@ -6,7 +6,7 @@ import re
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from consilium.formats.fhir.display import (
     ClinicalDate,
@@ -129,11 +129,8 @@ class RecordedResource(Protocol):
         """Whether the patient or a representative wrote it."""
 
 
-EntryT = TypeVar("EntryT", bound=RecordedResource)
-
-
 @dataclass(frozen=True, slots=True, eq=False)
-class Record(Generic[EntryT]):
+class Record[EntryT: RecordedResource]:
     """A chart entry with the name, dates and statuses that the lists need.
 
     Attributes:
@@ -215,7 +212,7 @@ def own_date(resource: Resource) -> ClinicalDate | None:
     return next(filter(None, dates), None)
 
 
-def read_record(
+def read_record[EntryT: RecordedResource](
     entry: EntryT, find: Finder, now: ClinicalDate, ingredients: tuple[str, ...] = ()
 ) -> Record[EntryT]:
     """Extract the name, clinical date and statuses of a chart entry, as they apply at the time `now`."""
@@ -238,7 +235,7 @@ def read_record(
     )
 
 
-def newest_first(records: Iterable[Record[EntryT]]) -> list[Record[EntryT]]:
+def newest_first[EntryT: RecordedResource](records: Iterable[Record[EntryT]]) -> list[Record[EntryT]]:
     """Sort records by their clinical date, and then by the time of recording."""
     return sorted(
         records,

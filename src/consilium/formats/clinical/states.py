@@ -7,7 +7,7 @@ edit it. Its state is `stopped`, and her decision is the record that overrules i
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final, Generic, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from consilium.formats.clinical.decisions import asserted_date
 from consilium.formats.clinical.medications import (
@@ -19,7 +19,7 @@ from consilium.formats.clinical.medications import (
 )
 from consilium.formats.clinical.order_links import OrderLinks
 from consilium.formats.clinical.reconcile import is_in_effect
-from consilium.formats.clinical.records import AnyRecord, EntryT, Finder, Record
+from consilium.formats.clinical.records import AnyRecord, Finder, Record, RecordedResource
 from consilium.formats.fhir.display import ClinicalDate
 
 State = Literal["stopped", "paused", "changed", "ended"]
@@ -28,7 +28,7 @@ State = Literal["stopped", "paused", "changed", "ended"]
 _STATE_AFTER: Final[dict[str, State]] = {"stop": "stopped", "pause": "paused", "change": "changed"}
 
 
-class Overruling(NamedTuple, Generic[EntryT]):
+class Overruling[EntryT: RecordedResource](NamedTuple):
     """The state of a record whose own status no longer applies, and the record that has caused it."""
 
     state: State
@@ -40,7 +40,7 @@ class Overruling(NamedTuple, Generic[EntryT]):
         return asserted_date(self.cause)
 
 
-class MedicationStates(Generic[EntryT]):
+class MedicationStates[EntryT: RecordedResource]:
     """The states of a chart's valid medication records, which are given newest first.
 
     An unconfirmed record can be overruled, but it overrules no other.

@@ -182,7 +182,7 @@ class InstanceReader:
                 # The round trip replaces pydicom's own types. An undecided "OB or OW" becomes "OW".
                 encoded = json.dumps({**element.to_json_dict(None, 0), "vr": element.VR[-2:]})
                 return msgspec.json.decode(encoded, type=dict[str, Any])
-        except (ValueError, TypeError, LookupError, AttributeError, pydicom.errors.BytesLengthException):
+        except ValueError, TypeError, LookupError, AttributeError, pydicom.errors.BytesLengthException:
             return _undecoded(content)
         self._converted_bytes -= len(content)
         return tags.element("SQ", *(self._convert(child, depth + 1) for child in element.value))

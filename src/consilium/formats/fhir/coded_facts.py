@@ -21,7 +21,7 @@ def resources(payload: bytes) -> Iterator[Resource]:
     """Yield the resources of a record that holds a FHIR resource or Bundle. Other records yield nothing."""
     try:
         parsed_json = json.loads(payload)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
     yield from values.resources(parsed_json)
 

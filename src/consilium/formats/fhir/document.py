@@ -175,7 +175,7 @@ def _parse_file(raw: bytes, refusal: Refusal) -> Any:
         ):
             try:
                 text = raw.decode(encoding_match[1].decode()).encode()
-            except (LookupError, UnicodeError):
+            except LookupError, UnicodeError:
                 raise refusal(
                     f"the file declares the encoding {encoding_match[1].decode()}, but cannot be decoded with it"
                 ) from None

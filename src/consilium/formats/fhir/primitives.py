@@ -147,7 +147,7 @@ def _base64(value: Any) -> str | None:
         return "is not base64 (RFC 4648, with padding): its length is not a multiple of 4"
     try:
         binascii.a2b_base64(base64_text.encode("ascii"), strict_mode=True)
-    except (binascii.Error, UnicodeEncodeError):
+    except binascii.Error, UnicodeEncodeError:
         return "is not base64 (RFC 4648, with padding)"
     return None
 

@@ -121,7 +121,7 @@ def _span(observation: Resource) -> tuple[float, float]:
             time = time.get("end") or time.get("start")
         try:
             return dates.parse(values.text(time)).span_us(strict.date_zone())
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             continue
     return -float("inf"), float("inf")
 

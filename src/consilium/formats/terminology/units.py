@@ -176,7 +176,7 @@ def _library_coefficients(
             / target_quantity.magnitude
             for step in (0, 1_000, 2_000)
         )
-    except (LarkError, PintError, ArithmeticError, AttributeError, TypeError, ValueError):
+    except LarkError, PintError, ArithmeticError, AttributeError, TypeError, ValueError:
         return None
     is_linear = abs((at_2000 - at_1000) - (at_1000 - at_0)) <= abs(at_1000 - at_0) * 10**-9
     return ((at_1000 - at_0) / 1_000, at_0) if is_linear else None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from copy import deepcopy
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consilium.formats.fhir import values
 from consilium.formats.us_core.missing_data import LOINC, Json, absent_value, coded
@@ -39,8 +39,6 @@ _MAY_DIFFER: Final = frozenset({"id", "status", "category", "extension", *_LISTS
 _STATUSES: Final = ("unknown", "cancelled", "registered", "final", "amended", "corrected", "preliminary")
 """A panel has the later of its halves' statuses in this order. A half that was entered in error joins no panel."""
 
-_Key = TypeVar("_Key")
-
 
 def half_of(observation: Mapping[str, Any]) -> str:
     """Return SYSTOLIC or DIASTOLIC if an Observation is one half of a blood pressure, or else an empty string."""
@@ -56,13 +54,13 @@ def components_of(observation: Mapping[str, Any]) -> dict[str, Json]:
     return {code: components[code] for code in HALVES} if components.keys() >= set(HALVES) else {}
 
 
-def pairs(observations: Mapping[_Key, Json]) -> Iterator[tuple[_Key, _Key]]:
+def pairs[Key](observations: Mapping[Key, Json]) -> Iterator[tuple[Key, Key]]:
     """Yield the keys of each systolic and diastolic Observation that form one measurement.
 
     The Observations must come from one order or organizer, in the source's order. If one time and posture has
     several measurements, the first systolic value belongs to the first diastolic value, and so on.
     """
-    keys_by_time: dict[str, dict[str, list[_Key]]] = {}
+    keys_by_time: dict[str, dict[str, list[Key]]] = {}
     for key, observation in observations.items():
         if (half := half_of(observation)) and observation.get("status") in _STATUSES:
             time = [value for name, value in observation.items() if name.startswith("effective")]

@@ -5,11 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from consilium.runtime.jobs import JobRunner
-
-_Result = TypeVar("_Result")
 
 
 @asynccontextmanager
@@ -22,7 +20,7 @@ async def running_jobs(runner: JobRunner) -> AsyncIterator[asyncio.Task[None]]:
         await end_task(jobs_task)
 
 
-async def run_beside(jobs_task: asyncio.Task[None], work: Coroutine[Any, Any, _Result]) -> _Result:
+async def run_beside[Result](jobs_task: asyncio.Task[None], work: Coroutine[Any, Any, Result]) -> Result:
     """Return the result of the main work. If a critical job fails first, cancel the work and raise the job's error."""
     work_task = asyncio.create_task(work, name="main")
     try:

@@ -122,7 +122,7 @@ def _receive() -> object:
     """Return the supervisor's next message, or None if it has ended."""
     try:
         return pickle.load(sys.stdin.buffer)
-    except (EOFError, pickle.UnpicklingError):
+    except EOFError, pickle.UnpicklingError:
         return None
 
 

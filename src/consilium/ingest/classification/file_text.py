@@ -196,7 +196,7 @@ def _decode(content: bytes, content_type: str) -> str:
     for encoding in (*(() if is_wide else ("utf-8-sig",)), *(declared.groups() if declared else ())):
         try:
             return content.decode(encoding)
-        except (LookupError, ValueError):
+        except LookupError, ValueError:
             continue
     return content.decode("cp1252", "replace")
 
@@ -232,7 +232,7 @@ def run_reader(
             env=environment,
             check=False,
         )
-    except (subprocess.TimeoutExpired, OSError):
+    except subprocess.TimeoutExpired, OSError:
         return FileText("", BUSY)
     if (
         process.returncode == -signal.SIGKILL

@@ -65,7 +65,7 @@ def read_rtf(source: str) -> tuple[str, str, list[str], str]:
 
 def _rtf_text(document: str) -> str:
     document = _RTF_CHARSET.sub(r"\g<0>{\\*\\end;}", document)
-    return str(rtf_to_text(document, errors="replace"))  # type: ignore[no-untyped-call]
+    return rtf_to_text(document, errors="replace")
 
 
 def _readable_destination(token: re.Match[str]) -> str:

@@ -159,7 +159,7 @@ def _attachment_texts(attachment: Mapping[str, Any]) -> Iterator[str]:
         return
     try:
         raw = base64.b64decode(base64_text)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return
     try:
         text = raw.decode("utf-8")

@@ -61,7 +61,7 @@ def stated_choice(resource: Mapping[str, Any], now_ms: int) -> StatedChoice | No
     try:
         start_ms, end_ms = _start_ms(period.get("start")), _start_ms(period.get("end"))
         chosen_ms = _start_ms(resource.get("dateTime")) or start_ms
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     latest_ms = now_ms + CLOCK_SKEW_MS_MAX
     if (start_ms or 0) > latest_ms or (end_ms is not None and end_ms < now_ms + LASTING_MS_MIN):

@@ -251,5 +251,5 @@ def _times(resource: Resource) -> Iterator[tuple[int | None, int | None]]:
             elif period.get("end"):
                 authored_ms = moment(resource.get("authoredOn", period["end"]), zone).start_ms
                 yield authored_ms, interval(period, zone).end_ms
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             continue

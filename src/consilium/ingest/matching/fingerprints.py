@@ -323,7 +323,7 @@ def time_ms(text: Any) -> int:
     """Return a FHIR instant in milliseconds, or 0 if it is missing or invalid."""
     try:
         return max(0, moment(text).start_ms or 0) if isinstance(text, str) else 0
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0
 
 

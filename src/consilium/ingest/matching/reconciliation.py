@@ -86,7 +86,7 @@ async def read_own_record(session: Session, record_id: bytes) -> OwnRecord | Non
             parse(decrypted_record.payload) if header.media_type == _FHIR_JSON else {},
             decrypted_record.payload,
         )
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return OwnRecord(header, {})
 
 

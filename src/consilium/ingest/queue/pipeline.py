@@ -265,7 +265,7 @@ class IngestionPipeline:
         try:
             async with asyncio.timeout(LOST_CHECK_TIMEOUT_S):
                 return bool(await self._queue_recorder.lost_records.among(ledger_ids))
-        except (Refused, TimeoutError):
+        except Refused, TimeoutError:
             return False
 
     def _find_or_split(self, batch: IngestionBatch) -> tuple[State | None, Row | None]:

@@ -129,7 +129,7 @@ def _model(release: str, resource_type: str) -> type[BaseModel] | None:
 
     try:
         model: type[BaseModel] = {_NEWEST: newest, "R4B": near, _OLD: old}[release](resource_type)
-    except (ValueError, LookupError, ImportError):
+    except ValueError, LookupError, ImportError:
         return None
     return model
 

@@ -49,7 +49,7 @@ class Ndjson:
             (_, first_line), (_, second_line) = next(lines), next(lines)
             if not (_FILE_NAME.search(content.name) and first_line != b"{"):
                 _type_decoder.decode(first_line)
-        except (Refused, StopIteration, msgspec.MsgspecError, UnicodeError):
+        except Refused, StopIteration, msgspec.MsgspecError, UnicodeError:
             return False
         return second_line.startswith(b"{")
 
@@ -93,7 +93,7 @@ def _bundle(line: bytes, line_number: int) -> Document:
 def _is_bundle(line: bytes) -> bool:
     try:
         return _type_decoder.decode(line).resourceType == "Bundle"
-    except (msgspec.MsgspecError, UnicodeError):
+    except msgspec.MsgspecError, UnicodeError:
         return False
 
 

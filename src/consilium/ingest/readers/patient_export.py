@@ -154,7 +154,7 @@ def lost_restrictions(files: PackageFiles) -> Problem | None:
             consents = msgspec.json.decode(
                 files.read(layout.CONSENTS_FILE, FILE_BYTES_MAX), type=list[_Consent]
             )
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             restrictions.append("any denials in its unreadable list of consents")
         else:
             if count := sum(consent.restricts for consent in consents):
@@ -193,7 +193,7 @@ def _length(files: PackageFiles, file_name: str) -> int | str:
     """
     try:
         return len(msgspec.json.decode(files.read(file_name, FILE_BYTES_MAX), type=list[msgspec.Raw]))
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return "unreadable"
 
 

@@ -7,15 +7,13 @@ goes into no chart.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from consilium.formats.fhir.definitions import types
 from consilium.ingest.validation.references import ABOUT
 
 _USUALLY_SHARED_TYPES: Final = frozenset({"Device", "Group"})
 """Types that can have a patient but usually do not."""
-
-_Owner = TypeVar("_Owner")
 
 
 class SharedResource(NamedTuple):
@@ -36,11 +34,11 @@ def is_patient_specific(resource_type: str) -> bool:
     )
 
 
-def assign_shared(
+def assign_shared[Owner](
     resources: Sequence[SharedResource],
-    links_by_owner: Mapping[_Owner, set[str]],
-    referenced_owners: Sequence[frozenset[_Owner]],
-) -> dict[_Owner, set[int]]:
+    links_by_owner: Mapping[Owner, set[str]],
+    referenced_owners: Sequence[frozenset[Owner]],
+) -> dict[Owner, set[int]]:
     """Return the indexes of the shared resources that belong in each patient's chart.
 
     `links_by_owner` holds the references in each patient's records, and `referenced_owners` holds the patients whom
@@ -50,7 +48,7 @@ def assign_shared(
     for index, resource in enumerate(resources):
         for name in resource.names:
             indexes_by_name.setdefault(name, []).append(index)
-    indexes_by_owner: dict[_Owner, set[int]] = {}
+    indexes_by_owner: dict[Owner, set[int]] = {}
     for owner, names in links_by_owner.items():
         pending_names = list(names)
         reached_indexes = indexes_by_owner.setdefault(owner, set())

@@ -22,7 +22,7 @@ def xml_text(content: Content) -> bytes:
         return content.whole_text().removeprefix(b"\xef\xbb\xbf")
     try:
         return content.whole().decode(declaration[1]).encode()
-    except (UnicodeError, LookupError):
+    except UnicodeError, LookupError:
         raise Refused(
             "bundle.not_utf8",
             f"the file declares the encoding {declaration[1]}, but cannot be decoded with it",

@@ -151,7 +151,7 @@ def _json_resources(original: bytes) -> Iterator[Resource]:
     for document in original.splitlines() if is_ndjson else [original]:
         try:
             objects = list(named_objects(json.loads(document, parse_float=Decimal)))
-        except (ValueError, ArithmeticError, RecursionError):
+        except ValueError, ArithmeticError, RecursionError:
             yield from _flags_in_text(document)
         else:
             yield from (element for _, element in objects if "resourceType" in element)

@@ -78,7 +78,7 @@ def data_period(resource: Mapping[str, Any], zone: tzinfo = UTC) -> Interval | N
                 return moment(value, zone)
             if isinstance(value, dict) and ("start" in value or "end" in value):
                 return interval(value, zone)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             continue
     return None
 

@@ -191,5 +191,5 @@ def _number(value: Any) -> str:
     digits = bytes(digits) if isinstance(digits, msgspec.Raw) else digits
     try:
         return json.dumps(float(digits))
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return str(digits)

@@ -152,7 +152,7 @@ def _own_writer() -> LogWriter:
     if _writer is None:
         try:
             descriptor = None if None in (sys.stderr, sys.__stderr__) else sys.stderr.fileno()
-        except (OSError, ValueError):  # closed, or not a file
+        except OSError, ValueError:  # closed, or not a file
             descriptor = None
         _writer = LogWriter(
             descriptor, lambda dropped_count: _log.warning("log.lines_dropped", lines=dropped_count)

@@ -10,15 +10,13 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Callable, Hashable, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 NEIGHBOURS_PREFIX_BITS: Final = 64
 """The smallest IPv6 allocation per customer (RFC 6177 section 2), within which addresses are unlimited."""
 
-Caller = TypeVar("Caller", bound=Hashable)
 
-
-class ConnectionSlots(Generic[Caller]):
+class ConnectionSlots[Caller: Hashable]:
     """A limit on open connections. If it is reached, a new connection evicts one from the busiest hosts.
 
     Hosts with at most `fair` connections count as equally busy. A peer node needs two at a time, one per channel,

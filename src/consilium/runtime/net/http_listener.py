@@ -105,7 +105,7 @@ class HttpListener:
                     lambda: protocol, client_socket, ssl=tls_context
                 )
                 await first_request
-        except (TimeoutError, OSError):
+        except TimeoutError, OSError:
             abort_transport(transport)
         except asyncio.CancelledError:
             abort_transport(transport)

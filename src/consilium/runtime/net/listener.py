@@ -150,7 +150,7 @@ class PortListener:
         for _ in range(ACCEPTS_PER_TURN_MAX):
             try:
                 client_socket, client_address = listener.accept()
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+            except BlockingIOError, InterruptedError, ConnectionAbortedError:
                 return
             except OSError as error:  # out of descriptors
                 if not accept_failure.done():

@@ -26,6 +26,6 @@ def _parse_date_s(text: str) -> float | None:
     """Parse an HTTP date. It is in UTC even in the form that names no time zone."""
     try:
         date = parsedate_to_datetime(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     return date.replace(tzinfo=date.tzinfo or UTC).timestamp()

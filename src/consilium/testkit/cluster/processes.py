@@ -163,7 +163,7 @@ def running(folder: Path, pid_file: str = PID_FILE) -> ProcessMark | None:
         process_identity = msgspec.json.decode(
             read_bounded(folder / pid_file, PID_BYTES_MAX), type=ProcessMark
         )
-    except (Refused, msgspec.DecodeError, UnicodeDecodeError):
+    except Refused, msgspec.DecodeError, UnicodeDecodeError:
         return None
     return process_identity if process_identity.alive else None
 
@@ -208,7 +208,7 @@ def _start_time(pid: int) -> str | None:
     try:
         stat = Path(f"/proc/{pid}/stat").read_bytes()
         boot_id = Path("/proc/sys/kernel/random/boot_id").read_text("ascii").strip()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None if Path("/proc/self").exists() else _start_time_from_ps(pid)
     # Fields are counted from the last parenthesis: the name before it may hold anything. proc(5): 3 state, 22 start.
     fields = stat.rpartition(b")")[2].split()

@@ -26,7 +26,7 @@ from dataclasses import dataclass, field
 from importlib import import_module
 from random import Random
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, Self, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, Self
 
 import msgspec
 
@@ -54,8 +54,6 @@ Step = Mapping[str, Any]
 Check = Callable[["World"], Awaitable[None]]
 When = Literal["step", "end"]
 
-_T = TypeVar("_T")
-
 
 class Skip(Exception):
     """An action's precondition does not hold, so the story continues without it."""
@@ -69,14 +67,14 @@ class Violation(Exception):
         self.invariant, self.detail = invariant, detail
 
 
-def require(condition: _T | None) -> _T:
+def require[T](condition: T | None) -> T:
     """Return a true value, or skip the action."""
     if not condition:
         raise Skip
     return condition
 
 
-def pick(rng: Random, choices: Iterable[_T]) -> _T:
+def pick[T](rng: Random, choices: Iterable[T]) -> T:
     """Return a random choice, or skip the action if there is none. The choices must have a stable order."""
     return rng.choice(require(list(choices)))
 

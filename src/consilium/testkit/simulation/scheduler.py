@@ -87,7 +87,7 @@ class Scheduler(VirtualTimeLoop):
             if callback.function is not None:
                 try:
                     callback.context.run(callback.function, *callback.arguments)
-                except (SystemExit, KeyboardInterrupt):
+                except SystemExit, KeyboardInterrupt:
                     raise
                 except BaseException as error:  # noqa: BLE001 - the loop's handler logs it, as in asyncio
                     self.call_exception_handler({"message": f"{callback} failed", "exception": error})

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
 from contextvars import ContextVar
-from typing import Any, Concatenate, Final, ParamSpec, TypeVar
+from typing import Any, Concatenate, Final
 
 import aiohttp
 
@@ -33,9 +33,6 @@ DRAIN_POLL: Final = Retry(first_s=0.02, max_s=0.5, within_s=120.0)
 
 supplied_markers: ContextVar[frozenset[str]] = ContextVar("supplied markers", default=frozenset())
 """The markers that the running request itself contains."""
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 
 class World:
@@ -114,13 +111,13 @@ class World:
         institution = self.institution(at) if at else self.network.members[0] if home.has_left else home
         return self.network.session(institution, self.wallets[name], self.identities[name])
 
-    async def call(
+    async def call[**P, T](
         self,
         name: str,
-        function: Callable[Concatenate[Session, _P], Awaitable[_T]],
-        *args: _P.args,
-        **kwargs: _P.kwargs,
-    ) -> _T:
+        function: Callable[Concatenate[Session, P], Awaitable[T]],
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> T:
         """Call an SDK function with a person's session, and scan its result or its error."""
         try:
             result = await function(self.session(name), *args, **kwargs)
@@ -282,16 +279,16 @@ class World:
             self._is_interrupting = False
             await task
 
-    def state(self, state_type: Callable[[], _T]) -> _T:
+    def state[T](self, state_type: Callable[[], T]) -> T:
         """Return this run's only instance of a class, in which a module or an application keeps its own model."""
         if state_type not in self._states:
             self._states[state_type] = state_type()
-        state: _T = self._states[state_type]
+        state: T = self._states[state_type]
         return state
 
-    async def once(self, set_up: Callable[..., Awaitable[_T]], *args: Any) -> _T:
+    async def once[T](self, set_up: Callable[..., Awaitable[T]], *args: Any) -> T:
         """Return the result of `set_up(world, *args)`, which runs again only if it has not succeeded yet."""
-        results: dict[tuple[Any, ...], _T] = self._states.setdefault(set_up, {})
+        results: dict[tuple[Any, ...], T] = self._states.setdefault(set_up, {})
         async with self._set_up_locks[set_up, args]:
             if args not in results:
                 results[args] = await set_up(self, *args)

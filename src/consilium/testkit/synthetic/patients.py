@@ -16,7 +16,7 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from itertools import count, islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import UUID
 
 from consilium.testkit.synthetic.layout import LAYOUTS, serialise_json
@@ -44,7 +44,6 @@ RESOURCES_MIN: Final = 4
 RESOURCES_DEFAULT: Final = 60
 FIRST_VISIT: Final = datetime(2019, 3, 4, 8, 30, tzinfo=UTC)
 
-_T = TypeVar("_T")
 _Resource = dict[str, Any]
 
 
@@ -93,7 +92,7 @@ class SeededRandom:
     def below(self, limit: int) -> int:
         return int.from_bytes(self.next_block()[:16], "big") % limit
 
-    def one_of(self, items: Sequence[_T]) -> _T:
+    def one_of[T](self, items: Sequence[T]) -> T:
         return items[self.below(len(items))]
 
     def uuid(self) -> str:

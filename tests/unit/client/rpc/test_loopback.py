@@ -35,7 +35,7 @@ async def answering(response, *, requests_per_connection=1):
                     await reader.read()
                 else:
                     writer.write(response)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         finally:
             writer.close()

@@ -605,7 +605,7 @@ def test_arbitrary_message_bytes_do_not_crash_a_node(
         routed.sync._late_counts[routed.peer(1)] = 1
         try:
             await routed.handle(kind, body)
-        except (PeerFault, Refused):
+        except PeerFault, Refused:
             return
         if routed.sync._late_response is not None:
             following = asyncio.create_task(routed.sync.run())

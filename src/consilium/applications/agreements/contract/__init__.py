@@ -91,7 +91,7 @@ def decode(raw: bytes) -> Template:
     """Decode a published template. Only one encoding is accepted, so that a repeated key cannot hide a guard."""
     try:
         template = msgspec.json.decode(raw, type=Template)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise model.BAD_TEMPLATE("the document is not a template") from None
     if msgspec.json.encode(template) != raw:
         raise model.BAD_TEMPLATE("the document is not in canonical form")

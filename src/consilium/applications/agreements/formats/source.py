@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -26,8 +26,6 @@ from consilium.formats import TomlFile, as_utf8, parse_toml, strict
 FILE_BYTES_MAX: Final = 256 * 1024
 FOLDER: Final = Path(__file__).with_name("templates")
 BUNDLED: Final = ("readmission-bonus", "medication-refund", "monthly-visits", "arbitrated-order")
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +79,7 @@ def parse(file_path: Path, raw: bytes) -> Source:
     return Source(file, template)
 
 
-def decode_toml(file_path: Path, raw: bytes, target_type: type[_T], refusal: Refusal) -> tuple[TomlFile, _T]:
+def decode_toml[T](file_path: Path, raw: bytes, target_type: type[T], refusal: Refusal) -> tuple[TomlFile, T]:
     """Decode UTF-8 TOML as `target_type`. Raises `refusal` with the line of the error."""
     try:
         text = raw.decode()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Hashable, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from consilium.appkit import Answer, ExitStatus
 from consilium.applications.claims.cli.tables import Json, table
@@ -15,8 +15,6 @@ from consilium.ledger.api import Refused
 
 CONCURRENT_ITEMS_MAX: Final = 64
 """The maximum number of concurrent items. Operations that are close in time share one transaction."""
-
-_T = TypeVar("_T")
 
 
 class ItemOutcome(NamedTuple):
@@ -30,11 +28,11 @@ class ItemOutcome(NamedTuple):
     file: str = ""
 
 
-async def run_each(
-    items: Sequence[_T],
-    process: Callable[[_T], Awaitable[ItemOutcome]],
-    label_of: Callable[[_T], str],
-    group_key: Callable[[_T], Hashable],
+async def run_each[T](
+    items: Sequence[T],
+    process: Callable[[T], Awaitable[ItemOutcome]],
+    label_of: Callable[[T], str],
+    group_key: Callable[[T], Hashable],
 ) -> list[ItemOutcome]:
     """Run `process` on each item concurrently, and return the outcomes in input order.
 
@@ -64,19 +62,19 @@ async def run_each(
     return [outcomes_by_index[index] for index in range(len(items))]
 
 
-async def run_each_resource(
-    parts: InputItems[_T],
-    process: Callable[[_T], Awaitable[ItemOutcome]],
-    group_key: Callable[[_T], Hashable],
+async def run_each_resource[T](
+    parts: InputItems[T],
+    process: Callable[[T], Awaitable[ItemOutcome]],
+    group_key: Callable[[T], Hashable],
 ) -> list[ItemOutcome]:
     """Run `process` on each resource in a file, as `run_each` does, and add the line number to each error."""
 
-    async def process_part(part: Part[_T]) -> ItemOutcome:
+    async def process_part(part: Part[T]) -> ItemOutcome:
         if isinstance(part.parsed, Refused):
             raise part.parsed
         return await process(part.parsed)
 
-    def part_key(part: Part[_T]) -> Hashable:
+    def part_key(part: Part[T]) -> Hashable:
         return part.json_path if isinstance(part.parsed, Refused) else group_key(part.parsed)
 
     outcomes = await run_each(parts.all, process_part, lambda part: part.label, part_key)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
 
 from consilium.appkit import StoreLocation
 from consilium.applications.claims.contract import Claim
@@ -55,8 +55,6 @@ Write: TypeAlias = "Callable[[ClaimsTables], None]"
 
 QUEUED_MAX: Final = 1000
 """The number of queued claims that one listing returns by default."""
-
-_T = TypeVar("_T")
 
 
 def is_payable(state: Claim) -> bool:
@@ -127,13 +125,13 @@ class ClaimsDatabase:
         """
         await self._write(lambda tables: tables.require_owner(institution))
 
-    async def query(self, query: Callable[[ClaimsTables], _T]) -> _T:
+    async def query[T](self, query: Callable[[ClaimsTables], T]) -> T:
         """Run several queries in one read transaction, on the store's thread."""
         return await self._read(query)
 
-    async def change(self, write: Callable[[ClaimsTables], _T]) -> _T:
+    async def change[T](self, write: Callable[[ClaimsTables], T]) -> T:
         """Run a function in a write transaction, and return its result once the transaction is durable."""
-        results: list[_T] = []
+        results: list[T] = []
         await self._write(lambda tables: results.append(write(tables)))
         return results[0]
 
@@ -434,10 +432,10 @@ class ClaimsDatabase:
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
-    async def _read(self, query: Callable[[ClaimsTables], _T]) -> _T:
+    async def _read[T](self, query: Callable[[ClaimsTables], T]) -> T:
         deferred_writes, self._deferred_writes = self._deferred_writes, []
 
-        def run_query() -> _T:
+        def run_query() -> T:
             self._execute(deferred_writes)
             deferred_writes.clear()
             with self._database.read() as transaction:
@@ -486,7 +484,7 @@ class ClaimsDatabase:
                 for write in writes:
                     write(tables)
 
-    async def _run(self, work: Callable[[], _T]) -> _T:
+    async def _run[T](self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
     def _open(self) -> None:

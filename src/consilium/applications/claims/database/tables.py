@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import sqlalchemy as sa
 from msgspec.structs import replace
@@ -63,7 +63,6 @@ ID_PREFIX_DIGITS: Final = 4
 OPEN_STATES: Final = frozenset(("denied", "failed", "granted", "open", "pended"))
 """The states in which a claim may still need action."""
 
-_W = TypeVar("_W", bound=codec.Wire)
 
 # The frequent statements are constants, because building one costs more than SQLite needs to execute it.
 _KEY: Final = sa.bindparam("object_key", type_=sa.LargeBinary)
@@ -823,6 +822,6 @@ def claim_of(fields: Sequence[Any], encoded_reply: bytes | None) -> KnownClaim:
     return KnownClaim._make((*fields[:-1], bill_text, signed_reply))
 
 
-def decoded(raw: bytes, document_type: type[_W]) -> _W:
+def decoded[W: codec.Wire](raw: bytes, document_type: type[W]) -> W:
     """Decode a stored document. Raises Refused `codec.*`."""
     return codec.decode(raw, document_type, OPEN_BYTES_MAX)

@@ -35,7 +35,7 @@ def clinical_facts(bill: ClaimDocument, cover: CoverageDocument) -> dict[int, Cl
             for item in billed_items(resource)
         ]
         return dict(zip((line.number for line in bill.lines), facts, strict=True))
-    except (Refused, ValueError):
+    except Refused, ValueError:
         return {}
 
 

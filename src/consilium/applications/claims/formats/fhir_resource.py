@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterator
 from datetime import date
 from decimal import Decimal
 from functools import cached_property
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consilium.applications.claims.errors import BAD_DOCUMENT, BAD_MEMBER, OTHER_CURRENCY, TOO_LONG
 from consilium.applications.claims.formats.harmless import CANCELLATIONS, HARMLESS
@@ -49,7 +49,6 @@ CANCELLED_STATUSES: Final = frozenset({"cancelled", "entered-in-error"})
 """The statuses of a resource that is no longer valid."""
 STATES: Final = CANCELLED_STATUSES | {"", "active"}
 
-_T = TypeVar("_T")
 _AS_FHIR: Final = re.compile(r"[0-9]{4}(?:-[0-9]{2}){0,2}(?:[T ].*)?")
 _TYPED: Final = re.compile(r"(?:.*/)?([A-Z][A-Za-z]+)/([^/]+)")
 _VERSION: Final = re.compile(r"/_history/[^/]*\Z")
@@ -110,7 +109,7 @@ class Resource:
         """Whether amounts are accepted even if the resource states no currency at all."""
         self.has_omitted_currency = False
 
-    def read(self, reader: Callable[[Resource], _T]) -> _T:
+    def read[T](self, reader: Callable[[Resource], T]) -> T:
         """Run `reader` on this resource in strict mode, which reports or rejects any element that the reader skips."""
         untracked_elements, kind = self.elements, self.entry.kind
         supported_extensions = CANCELLATIONS if kind == "Claim" else ()

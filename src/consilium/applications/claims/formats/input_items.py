@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import cached_property
 from pathlib import Path
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from consilium.applications.claims.formats.fhir_resource import Resource, Source
 from consilium.applications.claims.model.documents import TRANSFER_BYTES_MAX
@@ -14,24 +14,22 @@ from consilium.client import read_given
 from consilium.formats import as_utf8
 from consilium.ledger.api import Refused
 
-_T = TypeVar("_T")
 
-
-class Part(NamedTuple, Generic[_T]):
+class Part[T](NamedTuple):
     """One resource in a file: its display name, its JSON path, and its parsed value or error."""
 
     label: str
     json_path: str
-    parsed: _T | Refused
+    parsed: T | Refused
 
 
-class InputItems(Generic[_T]):
+class InputItems[T]:
     """The resources of the given types in a file.
 
     Raises Refused `claims.bad_document` if there are none, `bundle.*`.
     """
 
-    def __init__(self, raw: bytes, read: Callable[[Resource], _T], *kinds: str, name: str = "") -> None:
+    def __init__(self, raw: bytes, read: Callable[[Resource], T], *kinds: str, name: str = "") -> None:
         source = Source(raw)
         source.document.require(*kinds)
         source.note_omissions(kinds)
@@ -40,7 +38,7 @@ class InputItems(Generic[_T]):
         self._raw = raw
 
     @classmethod
-    def of_file(cls, path: Path, read: Callable[[Resource], _T], *kinds: str) -> InputItems[_T]:
+    def of_file(cls, path: Path, read: Callable[[Resource], T], *kinds: str) -> InputItems[T]:
         """Read a file, and name it in the error if it is unusable as a whole."""
         raw = read_given(path, TRANSFER_BYTES_MAX)
         try:
@@ -49,7 +47,7 @@ class InputItems(Generic[_T]):
             refusal.detail = f"{path}: {refusal.words}"
             raise
 
-    def line(self, part: Part[_T]) -> int | None:
+    def line(self, part: Part[T]) -> int | None:
         """Return a resource's one-based line number, or None if it is unavailable, as in XML."""
         return self._lines.get(part.json_path)
 
@@ -58,8 +56,8 @@ class InputItems(Generic[_T]):
         return lines_of(as_utf8(self._raw).decode("utf-8-sig", "replace"))
 
 
-def _parse_part(resource: Resource, read: Callable[[Resource], _T]) -> Part[_T]:
-    parsed: _T | Refused
+def _parse_part[T](resource: Resource, read: Callable[[Resource], T]) -> Part[T]:
+    parsed: T | Refused
     try:
         parsed = resource.read(read)
     except Refused as refusal:

@@ -45,7 +45,7 @@ def reported_replies(bill: ClaimDocument) -> list[ResponseDocument]:
         replies: list[ResponseDocument] = []
         for policy in policies:
             replies.append(_reply(bill, claim, policy, replies))
-    except (KeyError, TypeError, ValueError, Refused, msgspec.MsgspecError):
+    except KeyError, TypeError, ValueError, Refused, msgspec.MsgspecError:
         return []
     return replies
 

@@ -116,7 +116,7 @@ def last_day_to_bill(plan: Plan, day: date) -> date:
     try:
         end = date(year, month, min(day.day, calendar.monthrange(year, month)[1]))
         return end + timedelta(days=plan.bill_within.days)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return date.max
 
 

@@ -10,7 +10,7 @@ ledger, and proves that a copy is byte-for-byte authentic.
 
 from __future__ import annotations
 
-from typing import Annotated, Final, NamedTuple, TypeVar
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
@@ -25,8 +25,6 @@ from consilium.contracts.api import LetterKind
 from consilium.ledger.api import Genesis, Refused, codec, verify_receipt
 
 COPY_BYTES_MAX: Final = 4 * LETTER_BYTES_MAX
-
-_W = TypeVar("_W", bound=codec.Wire)
 
 
 class Copy(codec.Wire, frozen=True):
@@ -121,7 +119,7 @@ def checked(encoded_archive: bytes, receipt: bytes, genesis: Genesis) -> Verifie
     )
 
 
-def _decrypt(key: bytes, ciphertext: bytes, document_type: type[_W]) -> _W:
+def _decrypt[W: codec.Wire](key: bytes, ciphertext: bytes, document_type: type[W]) -> W:
     try:
         return private_data.unseal(key, ciphertext, document_type)
     except Refused as refusal:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Annotated, Final, TypeVar, cast
+from typing import Annotated, Final, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -48,8 +48,6 @@ _SIGNED: Final = Tag("consilium/claims/signed-reply/1")
 _APPEAL: Final = Tag("consilium/claims/appeal/1")
 _PAYMENT: Final = Tag("consilium/claims/payment/1")
 _LINE_KEY: Final = Tag("consilium/claims/payment-line-key/1")
-
-_W = TypeVar("_W", bound=codec.Wire)
 
 
 class CoverText(codec.Wire, frozen=True):
@@ -180,14 +178,14 @@ def seal(key: bytes, document: codec.Wire, header: bytes = b"") -> bytes:
         raise TOO_LONG(str(error)) from None
 
 
-def unseal(key: bytes, ciphertext: bytes, document_type: type[_W]) -> _W:
+def unseal[W: codec.Wire](key: bytes, ciphertext: bytes, document_type: type[W]) -> W:
     """Decrypt the output of `seal`, from which the caller has removed the header.
 
     Raises Refused `claims.unreadable`, `codec.newer_version`.
     """
     if document_type is BillText:
         with suppress(ValueError):
-            return cast(_W, texts.unseal(key, ciphertext, DetailedBillText, _BILL))
+            return cast(W, texts.unseal(key, ciphertext, DetailedBillText, _BILL))
     try:
         return texts.unseal(key, ciphertext, document_type, KINDS[document_type])
     except ValueError as error:
@@ -218,7 +216,7 @@ def seal_for(reader_keys: Sequence[bytes], document: codec.Wire) -> bytes:
     return seal(key, document, b"".join(boxes.seal_to(reader_key, key) for reader_key in reader_keys))
 
 
-def unseal_for(wallet: Wallet, ciphertext: bytes, document_type: type[_W]) -> _W:
+def unseal_for[W: codec.Wire](wallet: Wallet, ciphertext: bytes, document_type: type[W]) -> W:
     """Decrypt the output of `seal_for` as one of its readers.
 
     Raises Refused `claims.unreadable`, `codec.newer_version`.

@@ -7,7 +7,7 @@ import hashlib
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -44,8 +44,6 @@ CLAIMS_MAX: Final = 100
 """The maximum number of claims or responses in one request."""
 BUNDLE_BYTES_MAX: Final = 8 * 1024 * 1024
 DEFINITIONS: Final = "http://hl7.org/fhir/OperationDefinition/"
-
-_T = TypeVar("_T")
 
 
 @reporting_notes
@@ -181,7 +179,7 @@ async def _with_card(office: ClaimsContext, bill: ClaimDocument) -> tuple[ClaimD
     return replace(bill, patient=bounded((*bill.patient, *card.text.cover.patient))), card
 
 
-async def _parse_single(request: Request, read: Callable[[Resource], _T], resource_type: str) -> _T:
+async def _parse_single[T](request: Request, read: Callable[[Resource], T], resource_type: str) -> T:
     """Parse the one resource of type `resource_type` in the request.
 
     Raises `claims.bad_document` unless there is exactly one.
@@ -198,12 +196,12 @@ async def _parse_single(request: Request, read: Callable[[Resource], _T], resour
     return input_items[0].parsed
 
 
-async def _process_each(
+async def _process_each[T](
     office: ClaimsContext,
     request: Request,
-    read: Callable[[Resource], _T],
+    read: Callable[[Resource], T],
     resource_types: tuple[str, ...],
-    process: Callable[[_T], Awaitable[KnownClaim]],
+    process: Callable[[T], Awaitable[KnownClaim]],
 ) -> Response:
     """Process each resource of the request in order.
 

@@ -10,7 +10,7 @@ import tempfile
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consilium.applications.claims.database.store import ClaimsDatabase
 from consilium.applications.claims.model.documents import Names
@@ -29,7 +29,6 @@ PROVIDER: Final = "clinic"
 PAYERS: Final = "payer"
 PATIENTS: Final = "patient"
 
-_D = TypeVar("_D")
 _PERSON: Final = Tag("consilium/claims/replay-person/1")
 
 
@@ -99,7 +98,7 @@ def person_of(case: str, name: str) -> bytes:
     return bytes(_PERSON.digest(f"{case} {name}".encode())[:16])
 
 
-def _known(parties: Mapping[str, _D], name: str) -> _D:
+def _known[D](parties: Mapping[str, D], name: str) -> D:
     if name not in parties:
         raise NotReplayable(f"{name!r} cannot do that here: these can: {', '.join(parties)}")
     return parties[name]

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import Claim
@@ -21,8 +21,6 @@ from consilium.ledger.api import Refused
 
 PROBE_COUNT: Final = 4
 """How many claim ids are probed for each provider in one request."""
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +87,7 @@ async def _read(session: Session, card_view: ProviderView, claim_id: bytes, stat
     return PatientClaim(claim_id, state, bill, reply)
 
 
-async def _or_none(pending_read: Awaitable[_T]) -> _T | None:
+async def _or_none[T](pending_read: Awaitable[T]) -> T | None:
     try:
         return await pending_read
     except Refused as refusal:

@@ -104,7 +104,7 @@ def parse_description(content: bytes) -> PublicDescription:
     """Parse a published description leniently, because the publisher's content is untrusted."""
     try:
         parsed_json = json.loads(content)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         parsed_json = None
     description = parsed_json if isinstance(parsed_json, dict) else {}
     fields, visas = (description.get(name) for name in ("fields", "visas"))

@@ -16,7 +16,7 @@ import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar, get_args
+from typing import Any, Final, get_args
 
 import msgspec
 
@@ -83,8 +83,6 @@ EXPECTED: Final = {
 """The error message for each field whose value does not fit the ledger's type."""
 
 _LIST: Final = re.compile(r"[^\s,;]+(?:[,;] ?[^\s,;]+)+")
-_T = TypeVar("_T")
-_W = TypeVar("_W", bound=codec.Wire)
 
 
 @dataclass(frozen=True, slots=True)
@@ -294,7 +292,7 @@ class _JsonFields:
             raise self.refusal(f"{name}: expected a string or a list of strings")
         return [string.strip() for string in strings if string.strip()]
 
-    def checked(self, name: str, check: Callable[[str], _T]) -> list[_T]:
+    def checked[T](self, name: str, check: Callable[[str], T]) -> list[T]:
         """Convert each string of a member with `check` and remove duplicates."""
         try:
             return list(dict.fromkeys(check(text) for text in self.texts(name)))
@@ -380,7 +378,9 @@ def _parse_object(
     return values_by_member
 
 
-def _build_wire_struct(struct_type: type[_W], field_values: Mapping[str, Any], refusal: Refusal) -> _W:
+def _build_wire_struct[W: codec.Wire](
+    struct_type: type[W], field_values: Mapping[str, Any], refusal: Refusal
+) -> W:
     """Build a ledger value, validating each field against the bounds of its type."""
     for struct_field in msgspec.structs.fields(struct_type):
         try:

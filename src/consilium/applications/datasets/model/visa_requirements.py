@@ -202,7 +202,7 @@ def read_policies(raw: bytes) -> Policies:
     """Parse a policy file. Raises `datasets.bad_request` if it is invalid."""
     try:
         parsed_json = json.loads(as_utf8(raw))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         parsed_json = None
     document = parsed_json if isinstance(parsed_json, dict) else {}
     sections = ("trustedSources", "policies", "resources")

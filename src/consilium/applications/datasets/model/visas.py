@@ -239,7 +239,7 @@ def _part(token: str, index: int) -> dict[str, Any]:
     parts = token.split(".")
     try:
         decoded_part = json.loads(urlsafe_b64decode(parts[index] + "=" * (-len(parts[index]) % 4)))
-    except (IndexError, ValueError, RecursionError):
+    except IndexError, ValueError, RecursionError:
         decoded_part = None
     if not isinstance(decoded_part, dict) or len(parts) != 3:
         raise BAD_PASSPORT(f"{token[:24]!r}… is not a JWT")
@@ -249,7 +249,7 @@ def _part(token: str, index: int) -> dict[str, Any]:
 def _object(raw: bytes) -> dict[str, Any]:
     try:
         parsed_json = json.loads(as_utf8(raw))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         parsed_json = None
     return parsed_json if isinstance(parsed_json, dict) else {}
 

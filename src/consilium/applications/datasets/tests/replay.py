@@ -271,7 +271,7 @@ def _json(case: Case, file: str) -> Any:
     if file not in read:
         try:
             read[file] = json.loads(as_utf8(case.read(file))) if file.endswith(".json") else None
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             read[file] = None
     return read[file]
 

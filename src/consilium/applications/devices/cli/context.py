@@ -112,7 +112,7 @@ def zone_named(name: str) -> ZoneInfo:
     """Return the time zone with this name, such as Europe/Berlin. Raises `cli.bad_value` if it is unknown."""
     try:
         return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         raise Refused(
             "cli.bad_value", f"{name[:40]!r} is not a time zone: give one such as Europe/Berlin"
         ) from None

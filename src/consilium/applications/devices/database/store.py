@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from consilium.appkit import StoreLocation
 from consilium.applications.devices.database import ingestion
@@ -40,8 +40,6 @@ READINGS_PER_TRANSACTION: Final = 500
 """
 LOCK_TIMEOUT_S: Final = 3_600.0
 """How long a process waits while another one anchors readings or writes daily records."""
-
-_T = TypeVar("_T")
 
 
 class DeviceDatabase:
@@ -105,11 +103,11 @@ class DeviceDatabase:
             )
         return accepted_count
 
-    async def ask(self, work: Callable[[DatabaseTransaction], _T]) -> _T:
+    async def ask[T](self, work: Callable[[DatabaseTransaction], T]) -> T:
         """Run a function on a read-only snapshot and return its result."""
         return await self._run(self.database.read, work)
 
-    async def change(self, change: Callable[[DatabaseTransaction], _T]) -> _T:
+    async def change[T](self, change: Callable[[DatabaseTransaction], T]) -> T:
         """Run a function in one durable transaction, which is rolled back if the function raises an exception."""
         return await self._run(self.database.write, change)
 
@@ -117,12 +115,12 @@ class DeviceDatabase:
         """Hold the cross-process lock for submitting to the ledger and recording the result."""
         return self.database.exclusive("devices", LOCK_TIMEOUT_S)
 
-    async def _run(
+    async def _run[T](
         self,
         begin: Callable[[], AbstractContextManager[DatabaseTransaction]],
-        work: Callable[[DatabaseTransaction], _T],
-    ) -> _T:
-        def run() -> _T:
+        work: Callable[[DatabaseTransaction], T],
+    ) -> T:
+        def run() -> T:
             with begin() as transaction:
                 return work(transaction)
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import tzinfo
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from consilium.applications.devices.errors import BAD_DOCUMENT, BAD_MEMBER, TOO_MANY
 from consilium.applications.devices.formats import fhir_references
@@ -52,7 +52,6 @@ HARMLESS: Final = {
 """The FHIR elements that are not reported as unread, by resource type. Either they do not affect a reading, or they are
 identifiers that `fhir_references.names` reads.
 """
-_T = TypeVar("_T")
 GATEWAY: Final = f"{IEEE}|531981"
 """The device type that the PHD guide uses for a gateway (an application hosting device)."""
 
@@ -94,9 +93,9 @@ def read_fhir(raw: bytes, zone: tzinfo) -> DeviceFileContents:
     )
 
 
-def _read_each(
-    document: Document, resource_type: str, read: Callable[[LocatedResource, Member], _T]
-) -> tuple[_T, ...]:
+def _read_each[T](
+    document: Document, resource_type: str, read: Callable[[LocatedResource, Member], T]
+) -> tuple[T, ...]:
     results = []
     for resource in document.of(resource_type):
         with read_resource(resource.value, BAD_MEMBER, HARMLESS[resource_type]) as fields:

@@ -345,7 +345,7 @@ def same_values(first: Sequence[Value], second: Sequence[Value]) -> bool:
     """Return whether two readings have the same values, allowing for different units."""
     return first == second or (
         # a device always sends its values in the same order
-        len(first) == len(second) and all(map(_is_same_value, first, second))
+        len(first) == len(second) and all(map(_is_same_value, first, second, strict=True))
     )
 
 

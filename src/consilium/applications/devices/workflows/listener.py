@@ -119,7 +119,7 @@ async def serving(gateway: Gateway, port: int, zone: tzinfo, tally: Tally) -> As
         try:
             async with connection_slots:
                 await _serve_connection(gateway, reader, writer, zone, tally)
-        except (OSError, TimeoutError, asyncio.IncompleteReadError):
+        except OSError, TimeoutError, asyncio.IncompleteReadError:
             pass  # a disconnected sender resends whatever was not acknowledged
         finally:
             writer.close()

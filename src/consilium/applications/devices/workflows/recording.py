@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Coroutine, Iterable, Sequence
 from datetime import date
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from consilium.appkit import ItemId, JobItems, Nature, Retry, nature_of
 from consilium.applications.devices.database import alerts, assignments, device_names
@@ -51,8 +51,6 @@ RETRY_DELAY_MS: Final = 6 * 60 * 60 * 1000
 """The delay before retrying a day that the ledger rejected."""
 DAY_TIMEOUT_S: Final = 300.0
 OUTBOX_ENTRY_BYTES_MAX: Final = TRANSACTION_BYTES_MAX + 1_024
-
-_T = TypeVar("_T")
 
 
 class QueuedRecord(codec.Wire, frozen=True):
@@ -159,7 +157,7 @@ def _batching(session: Session) -> Session:
     )
 
 
-async def all_of(coroutines: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
+async def all_of[T](coroutines: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """Run calls concurrently and wait for all of them, even after an error or cancellation.
 
     A submitted transaction may still commit, and the next run must not treat it as abandoned.
@@ -177,7 +175,7 @@ async def all_of(coroutines: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
     return [task.result() for task in tasks]
 
 
-async def _unless_erased(coroutine: Coroutine[Any, Any, _T]) -> _T | None:
+async def _unless_erased[T](coroutine: Coroutine[Any, Any, T]) -> T | None:
     """Return a call's result, or None if the patient is erased while it runs."""
     try:
         return await coroutine

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeAlias, TypeVar, cast
+from typing import Final, TypeAlias, cast
 
 from msgspec.structs import replace
 
@@ -52,7 +52,6 @@ NAME_BYTES: Final = 256
 """A reader's name is padded to this length before it is encrypted."""
 RELAY_MS: Final = 10 * 60 * 1000
 
-_W = TypeVar("_W", bound=codec.Wire)
 _Submission: TypeAlias = contract.Admit | contract.Follow
 _OPERATIONS_WITH_HEADER: Final[Mapping[str, type[codec.Wire]]] = {
     "federation.admit": contract.Admit,
@@ -395,7 +394,7 @@ def _find_valid_licence(practitioner: bytes, time_ms: int, state: StateReader) -
     raise links.NOT_LICENSED("the practitioner has no valid licence")
 
 
-def _decode_result(committed: Committed, result_type: type[_W]) -> _W:
+def _decode_result[W: codec.Wire](committed: Committed, result_type: type[W]) -> W:
     if not committed.leaf.results:
         raise Refused("rpc.remote_error", "the node reported a transaction without a result")
     return codec.decode(committed.leaf.results[0], result_type, RESULT_BYTES_MAX)

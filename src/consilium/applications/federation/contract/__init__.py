@@ -7,7 +7,7 @@ reader's institution permits it.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -98,7 +98,6 @@ Proof = Annotated[
 
 _TERMS: Final = Tag("consilium/federation-terms/1")
 _ADMISSION: Final = Tag("consilium/federation-admission/1")
-_T = TypeVar("_T")
 
 
 class Recognise(codec.Wire, frozen=True):
@@ -469,7 +468,7 @@ def _decode_proof(raw: bytes, context: OperationContext) -> light_client.ChainPr
         raise links.FORGED_PROOF(refusal.words) from None
 
 
-def _evaluate(proof: light_client.ChainProof, read_state: Callable[[StateReader], _T]) -> _T:
+def _evaluate[T](proof: light_client.ChainProof, read_state: Callable[[StateReader], T]) -> T:
     try:
         return light_client.evaluate(proof, read_state)
     except Refused as refusal:

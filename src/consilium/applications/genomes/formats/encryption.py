@@ -34,7 +34,7 @@ def read_public_key(path: Path) -> bytes:
         if len(key) == KEY_BYTES:
             boxes.seal_to(key, b"")  # This refuses a key with which no secret can be shared.
             return key
-    except (ValueError, NotImplementedError, AssertionError, RuntimeError, Refused):
+    except ValueError, NotImplementedError, AssertionError, RuntimeError, Refused:
         pass
     raise BAD_KEY(f"{path} contains no usable public key")
 

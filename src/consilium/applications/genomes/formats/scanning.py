@@ -113,7 +113,7 @@ class Scanner:
                 for position, last_position, encoded_line in self._nearby_lines:
                     try:
                         yield _variant(next(records), last_position)
-                    except (OSError, ValueError, StopIteration):
+                    except OSError, ValueError, StopIteration:
                         chromosome = encoded_line.partition(b"\t")[0].decode()
                         raise BAD_VCF(f"the line at {chromosome}:{position} is malformed") from None
 
@@ -163,11 +163,12 @@ def _variant(record: Any, last_position: int) -> Variant:
     has_passed = not filters or (filters == {"RefCall"} and allele_indexes == (0, 0))
     has_evidence = not any(sample.get(key) in ("0", "0.0", "0.00") for key in _QUALITIES)
     # A single allele on its own is a half call, because the panel's genes are diploid.
-    genotype = (
+    first_allele, second_allele = (
         (*allele_indexes, None, None)[:2]
         if has_passed and has_evidence and len(allele_indexes) <= 2
         else (None, None)
     )
+    genotype = first_allele, second_allele
     phase_set_names = [value for key in ("PS", "PID") if (value := sample.get(key)) not in (None, ".")]
     phase_set = "".join(phase_set_names[:1]) if len(allele_indexes) == 2 and sample.phased else None
     alts = tuple(alt.upper() for alt in record.alts or ())

@@ -122,7 +122,7 @@ def _bcf_lines(file: IO[bytes]) -> Iterator[bytes]:
         with pysam.VariantFile(file) as variants:
             header = str(variants.header).encode().splitlines(keepends=True)
             yield from chain(header, (str(variant).encode() for variant in variants))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise TRUNCATED("the BCF file is truncated or damaged") from None
 
 

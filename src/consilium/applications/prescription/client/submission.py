@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 
@@ -38,7 +38,6 @@ from consilium.ledger.api import TRANSACTION_BYTES_MAX, VALIDITY_MAX_MS, Operati
 UNFINISHED_VERSION: Final = 1
 
 _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
-_W = TypeVar("_W", contract.Cancel, contract.Claim, contract.Release, contract.Supply)
 
 
 class Unfinished(codec.Wire, frozen=True):
@@ -192,7 +191,9 @@ async def _deliver(
                 await letters.leave(session, other_nodes, data_kind, status.place, ciphertext)
 
 
-def signed_for(session: Session, slip: View, operation_name: str, body: _W, time_ms: int) -> _W:
+def signed_for[W: (contract.Cancel, contract.Claim, contract.Release, contract.Supply)](
+    session: Session, slip: View, operation_name: str, body: W, time_ms: int
+) -> W:
     """Sign an operation body with the slip's key, for this session only. Raises Refused `prescription.look_only`."""
     signed_operation = carried.sign(
         slips.require_whole(slip).signing,

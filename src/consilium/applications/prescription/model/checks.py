@@ -279,7 +279,7 @@ def _local_time(time_ms: int, limits: Limits) -> datetime:
     zone: tzinfo
     try:
         zone = ZoneInfo(limits.zone)
-    except (ZoneInfoNotFoundError, ValueError):  # the computer may have no time zone database
+    except ZoneInfoNotFoundError, ValueError:  # the computer may have no time zone database
         zone = UTC
     return datetime.fromtimestamp(time_ms / 1000, zone)
 

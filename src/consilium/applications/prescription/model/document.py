@@ -12,7 +12,7 @@ from bisect import bisect
 from collections.abc import Iterable, Sequence
 from datetime import date
 from decimal import Decimal
-from typing import Annotated, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal
 
 import msgspec
 
@@ -39,7 +39,6 @@ _TEXT: Final = Tag("consilium/prescription/text/1")
 _ENTRY: Final = Tag("consilium/prescription/note/1")
 _RESOURCE: Final = Tag("consilium/prescription/resource/1")
 
-_W = TypeVar("_W", bound=codec.Wire)
 
 Word = Annotated[str, msgspec.Meta(max_length=WORD_CHARS_MAX)]
 Names = Annotated[tuple[Word, ...], msgspec.Meta(max_length=NAMES_MAX)]
@@ -300,7 +299,7 @@ def _seal(key: bytes, value: codec.Wire, tag: Tag) -> bytes:
         raise TOO_LONG(str(error)) from None
 
 
-def _open(key: bytes, ciphertext: bytes, value_type: type[_W], tag: Tag) -> _W:
+def _open[W: codec.Wire](key: bytes, ciphertext: bytes, value_type: type[W], tag: Tag) -> W:
     try:
         return texts.unseal(key, ciphertext, value_type, tag)
     except ValueError as error:

@@ -74,7 +74,8 @@ class Refill(msgspec.Struct, frozen=True):
 async def search_drugs(context: Context, request: Request) -> list[Product]:
     """List the best matches in the institution's drug tables."""
     now_ms = context.session.clock_ms
-    built_ms, index = context.state.get("drug index", (0, None))
+    cached: tuple[int, DrugIndex | None] = context.state.get("drug index", (0, None))
+    built_ms, index = cached
     if index is None or now_ms - built_ms > INDEX_LIFETIME_MS:
         tables = await terminology_of(context.database)
         index = await asyncio.to_thread(DrugIndex, tables)

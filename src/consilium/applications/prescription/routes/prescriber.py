@@ -461,7 +461,7 @@ def _text_to_sign(draft: Draft, time_ms: int) -> bytes:
 def _signed_text(base64_text: str) -> Text:
     try:
         return codec.decode(base64.b64decode(base64_text, validate=True), Text, texts.OPEN_BYTES_MAX)
-    except (binascii.Error, ValueError, Refused):
+    except binascii.Error, ValueError, Refused:
         raise messages.invalid("text", "is not a signed prescription in base64") from None
 
 

@@ -13,7 +13,7 @@ import copy
 import re
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol
 
 from msgspec.structs import replace
 
@@ -50,8 +50,6 @@ UNDISPENSED_MAX: Final = 32
 
 _NAME_PREFIX: Final = re.compile(r"[0-9A-Za-z]{4}(?:-[0-9A-Za-z]{4}){0,5}")
 _LOOKALIKES: Final = str.maketrans("OIL", "011")
-
-_T = TypeVar("_T")
 
 
 class SlipRecords(Protocol):
@@ -300,11 +298,11 @@ class SlipStore:
     async def _get(self, slip: View) -> Saved | None:
         return await self._run(lambda records: records.get(slip))
 
-    async def _run(self, work: Callable[[SlipRecords], _T], *, write: bool = False) -> _T:
+    async def _run[T](self, work: Callable[[SlipRecords], T], *, write: bool = False) -> T:
         if isinstance(self._storage, SlipFiles):
             return work(self._storage)
 
-        def in_tables(transaction: DatabaseTransaction) -> _T:
+        def in_tables(transaction: DatabaseTransaction) -> T:
             from consilium.applications.prescription.database.tables import SlipTables
 
             return work(SlipTables(transaction))

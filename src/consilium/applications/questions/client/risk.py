@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -29,8 +29,6 @@ from consilium.client import RESEARCH, Disclosure, Session, published_documents 
 
 CALIBRATION: Final = "calibration"
 """The mode under which the answer store lists the patients of a calibration."""
-
-_T = TypeVar("_T")
 
 
 async def calibrate(
@@ -185,7 +183,7 @@ async def _cohort(
     return [(count.group, count.count) for count in report.findings.counts]
 
 
-def _decode(content: bytes, document_type: type[_T]) -> _T:
+def _decode[T](content: bytes, document_type: type[T]) -> T:
     if len(content) > FILE_BYTES_MAX:
         raise BAD_RISK_MODEL(f"the document has more than {FILE_BYTES_MAX} bytes")
     try:

@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from consilium.appkit import LazyStore, StoreLocation
 from consilium.applications.questions.contract import BOTH_WAYS, EXACT
@@ -27,8 +27,6 @@ if TYPE_CHECKING:
     from consilium.database import Database
 
 SCHEMA_MODULE: Final = "consilium.applications.questions.database.schema"
-
-_T = TypeVar("_T")
 
 
 class AnswerStore:
@@ -116,17 +114,17 @@ class AnswerStore:
         """
         return self._transact(lambda tables: tables.modes(patients))
 
-    async def aggregations(self, work: Callable[[AggregationTables], _T], *, write: bool = False) -> _T:
+    async def aggregations[T](self, work: Callable[[AggregationTables], T], *, write: bool = False) -> T:
         """Run a function on the tables of secure aggregation, in one transaction. This method does not block."""
 
-        def run(tables: AnswerTables) -> _T:
+        def run(tables: AnswerTables) -> T:
             from consilium.applications.questions.database.aggregations import AggregationTables
 
             return work(AggregationTables(tables.transaction))
 
         return await asyncio.to_thread(self._transact, run, write=write)
 
-    def _transact(self, work: Callable[[AnswerTables], _T], *, write: bool = False) -> _T:
+    def _transact[T](self, work: Callable[[AnswerTables], T], *, write: bool = False) -> T:
         from consilium.applications.questions.database.tables import AnswerTables
 
         if self._is_separate:

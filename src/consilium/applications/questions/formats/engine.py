@@ -6,7 +6,7 @@ import asyncio
 import sys
 from collections.abc import Sequence
 from importlib.util import find_spec
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -23,8 +23,6 @@ from consilium.applications.questions.model.design import Design, with_earlier_q
 
 MODULE: Final = "consilium.applications.questions.formats.counting_process"
 COUNT_S_MAX: Final = 120.0
-
-_T = TypeVar("_T", Alike, Counted)
 
 
 def is_installed() -> bool:
@@ -69,7 +67,7 @@ async def alike(design: Design, column_values: Sequence[Sequence[Any]]) -> Alike
     return await _run(Task(design, [list(column) for column in column_values], "alike"), Alike)
 
 
-async def _run(task: Task, result_type: type[_T]) -> _T:
+async def _run[T: (Alike, Counted)](task: Task, result_type: type[T]) -> T:
     """Run a task in the subprocess. Raises `questions.not_installed` or `questions.too_long`."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", MODULE),

@@ -64,7 +64,7 @@ def columns_of(views_json: Any) -> list[ViewColumn]:
             view = parse_view(view_json)
         except Refused as refusal:
             raise BAD_QUESTIONS(f"{location}, {refusal.detail}") from None
-        except (RecursionError, UnicodeError):
+        except RecursionError, UnicodeError:
             raise BAD_QUESTIONS(f"{location}: expected a ViewDefinition") from None
         for column in view.columns:
             if column.is_key:

@@ -223,7 +223,7 @@ class _Cohort:
                 await _permit(network.session(0, wallet), hospital.identity, custodians, is_out=is_out)
 
         are_out = [one.get("withdrawn") is True for one in members]
-        await asyncio.gather(*map(permit, wallets, are_out))
+        await asyncio.gather(*map(permit, wallets, are_out, strict=True))
         said = [_member(one) for one in members]
         whose = [one.identity for one in wallets]
         return cls(_columns(said), list(zip(whose, said, strict=True)), sum(are_out))
@@ -274,7 +274,7 @@ def _document(case: Case, member: str) -> Mapping[str, Any]:
         if file.endswith(".json") and file not in read:
             try:
                 read[file] = json.loads(as_utf8(case.read(file)))
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 read[file] = None
     return next((one for one in read.values() if isinstance(one, dict) and member in one), {})
 

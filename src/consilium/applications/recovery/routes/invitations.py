@@ -9,7 +9,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable
 from datetime import date
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 
@@ -43,8 +43,6 @@ TOKEN_BYTES: Final = 16
 CLAIM_LOCK: Final = "recovery-invitations"
 CLAIM_LOCK_TIMEOUT_S: Final = 30.0
 _INELIGIBLE: Final = (HAS_OWN_KEY.code, NEEDS_RECEPTION.code, NO_PATIENT.code, "death.in_effect")
-
-_T = TypeVar("_T")
 
 
 class Invitee(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -246,8 +244,8 @@ async def _last_proposal_ms(context: Context, patient: bytes) -> int:
     return max(times_ms, default=0)
 
 
-async def _write(database: Database, change: Callable[[DatabaseTransaction], _T]) -> _T:
-    def run() -> _T:
+async def _write[T](database: Database, change: Callable[[DatabaseTransaction], T]) -> T:
+    def run() -> T:
         database.prepare(store.SCHEMA)
         with database.write() as transaction:
             return change(transaction)

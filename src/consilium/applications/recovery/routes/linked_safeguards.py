@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -20,13 +20,11 @@ from consilium.ledger.api import Digest, Refused, StateReader, Tag, verify
 
 _CHECK: Final = Tag("consilium/identity-check/1")
 
-_T = TypeVar("_T")
 
-
-async def read(context: JobContext, work: Callable[[DatabaseTransaction], _T]) -> _T:
+async def read[T](context: JobContext, work: Callable[[DatabaseTransaction], T]) -> T:
     """Call a function in a read transaction."""
 
-    def run() -> _T:
+    def run() -> T:
         context.database.prepare(store.SCHEMA)
         with context.database.read() as transaction:
             return work(transaction)
@@ -34,10 +32,10 @@ async def read(context: JobContext, work: Callable[[DatabaseTransaction], _T]) -
     return await context.database.query(run)
 
 
-async def write(context: JobContext, work: Callable[[DatabaseTransaction], _T]) -> _T:
+async def write[T](context: JobContext, work: Callable[[DatabaseTransaction], T]) -> T:
     """Call a function in a write transaction."""
 
-    def run() -> _T:
+    def run() -> T:
         context.database.prepare(store.SCHEMA)
         with context.database.write() as transaction:
             return work(transaction)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from consilium.applications.register import contract
 from consilium.applications.register.contract import Approval, Trial, TrialVersion, place_of
@@ -27,7 +27,6 @@ TRIALS_AT_ONCE: Final = 256
 
 _DIGITS: Final = re.compile(r"[0-9A-Fa-f]{4,32}…?")
 """Matches the prefix of a trial id as a user copies it from a command's output, with an optional trailing ellipsis."""
-_W = TypeVar("_W", bound=codec.Wire)
 
 
 class Source(Protocol):
@@ -164,7 +163,7 @@ def registration_of(content: bytes) -> Registration | None:
     """
     try:
         registration = readers.read_published(content)
-    except (Refused, ValueError):
+    except Refused, ValueError:
         return None
     return registration
 
@@ -272,7 +271,9 @@ async def contents_of(source: Source, documents_by_digest: Mapping[bytes, Docume
     return contents
 
 
-async def entries(source: Source, slot: Slot[_W], key_parts: Sequence[tuple[bytes, ...]]) -> list[_W | None]:
+async def entries[W: codec.Wire](
+    source: Source, slot: Slot[W], key_parts: Sequence[tuple[bytes, ...]]
+) -> list[W | None]:
     """Read and decode state entries. Raises `codec.newer_version` if they need a newer protocol version."""
     encoded_entries = await source.states([slot.key(*parts) for parts in key_parts]) if key_parts else []
     try:

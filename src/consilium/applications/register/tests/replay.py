@@ -232,5 +232,5 @@ def _json(raw: bytes) -> Any:
     """None where it is no JSON."""
     try:
         return json.loads(raw)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import typer
 
@@ -44,8 +44,6 @@ _CODE: Final = r"\b{}\b[\s\-\u2010-\u2015._:]+(?:[0-9A-Za-z]{{4}}[\s\-\u2010-\u2
 
 _FILE: Final = re.compile(r"[^#:]*[^#:.]\.[A-Za-z]\w{1,15}")
 """Matches a file name, as opposed to a code or link."""
-
-_T = TypeVar("_T")
 
 
 class Reward(NamedTuple):
@@ -223,7 +221,7 @@ def activity_key(code_or_path: str) -> SigningKey:
     return _typed_or_in_file(code_or_path, codes.KEPT, codes.attendance_key)
 
 
-def _typed_or_in_file(code_or_path: str, prefix: str, parse_code: Callable[[str], _T]) -> _T:
+def _typed_or_in_file[T](code_or_path: str, prefix: str, parse_code: Callable[[str], T]) -> T:
     path = named_file(code_or_path)
     if path is None and _FILE.fullmatch(code_or_path):
         raise BAD_CODE(f"{code_or_path[:100]!r}: there is no such file")

@@ -115,15 +115,14 @@ async def open(session: Session, rules: contract.Open, places: Places | None = N
         return await submit_rules(session)
     reserve_money = hooks.BIND.provider()
     fact, institutions, lifetime_ms = contract.EARNED.name, places.institutions, places.lifetime_ms
-    transaction: Committed
-    _, transaction = await as_one(
+    results: tuple[object, Committed] = await as_one(
         session,
         lambda batch_session: reserve_money(
             batch_session, rules.name, rules.until_ms, fact, institutions, lifetime_ms
         ),
         submit_rules,
     )
-    return transaction
+    return results[1]
 
 
 async def mark(

@@ -6,7 +6,7 @@ value that identifies no product: a lot's or shipment's id, a pack's number in i
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 import sqlalchemy as sa
@@ -25,10 +25,9 @@ CAPTURE_JOB_DAYS: Final = 90
 _GOODS: Final = Unowned(
     "The inventory describes goods, and names no patient.", until="the database is deleted"
 )
-_R = TypeVar("_R")
 
 
-class Collection(Generic[_R]):
+class Collection[R]:
     """A table of encrypted records of one type.
 
     Args:
@@ -43,7 +42,7 @@ class Collection(Generic[_R]):
     def __init__(
         self,
         name: str,
-        record_type: type[_R],
+        record_type: type[R],
         key: tuple[str, ...],
         *indexes: tuple[str, ...],
         hashed: tuple[str, ...] = (),
@@ -53,7 +52,7 @@ class Collection(Generic[_R]):
         self.key = key
         self.hashed = hashed
         self.plain = tuple(plain_columns)
-        self.decoder: msgspec.msgpack.Decoder[tuple[int, _R]] = msgspec.msgpack.Decoder(
+        self.decoder: msgspec.msgpack.Decoder[tuple[int, R]] = msgspec.msgpack.Decoder(
             tuple[int, record_type]  # type: ignore[valid-type]
         )
         """Decodes a record with the serial number that orders it."""

@@ -19,7 +19,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consilium.appkit import StoreLocation, lazy_module
 from consilium.applications.supply.database.records import (
@@ -51,8 +51,6 @@ BOOK_FILE: Final = "supply.sqlite"
 """The store's name in a node's folder, where earlier releases had a file."""
 LOCK_TIMEOUT_S: Final = 30.0
 """How long a process waits while another one changes the inventory."""
-
-_T = TypeVar("_T")
 
 
 @dataclass(slots=True)
@@ -87,7 +85,7 @@ class InventoryDatabase:
         if isinstance(self.source, StoreLocation):
             await asyncio.to_thread(self.database.close)
 
-    async def ask(self, function: Callable[[Inventory], _T]) -> _T:
+    async def ask[T](self, function: Callable[[Inventory], T]) -> T:
         """Run a function on the inventory and return its result. Only within `changing` may it make changes."""
         change = self._change.get()
         store = change.store if change and change.store else unit_of_work.Inventory(self.database)
@@ -181,12 +179,12 @@ class InventoryDatabase:
                 change.store = None
                 self._change.reset(token)
 
-    async def try_change(self, change: Callable[[Inventory], _T]) -> _T:
+    async def try_change[T](self, change: Callable[[Inventory], T]) -> T:
         """Apply a change within `changing`. It is undone if it raises, or if the caller then calls
         `undo_last_change`.
         """
 
-        def attempt(store: Inventory) -> _T:
+        def attempt(store: Inventory) -> T:
             store.savepoint()
             try:
                 return change(store)
@@ -251,8 +249,8 @@ class InventoryDatabase:
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
-    async def _write(self, work: Callable[[DatabaseTransaction], _T]) -> _T:
-        def write() -> _T:
+    async def _write[T](self, work: Callable[[DatabaseTransaction], T]) -> T:
+        def write() -> T:
             with self.database.write() as transaction:
                 return work(transaction)
 

@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
 from functools import cache
-from typing import Any, Final, Generic, Literal, TypeAlias, TypeVar
+from typing import Any, Final, Literal, TypeAlias
 
 import msgspec
 import sqlalchemy as sa
@@ -26,44 +26,42 @@ _OWNER: Final = sa.select(schema.OWNER.c.who)
 _PENDING: Final = sa.select(schema.PENDING.c.id)
 _REVISION: Final = sa.select(schema.REVISION.c.number)
 
-_R = TypeVar("_R")
-_T = TypeVar("_T")
 Key: TypeAlias = tuple[Any, ...]
 Comparison: TypeAlias = Literal["equal", "between", "null"]
-Numbered: TypeAlias = tuple[int, _R]
+type Numbered[R] = tuple[int, R]
 """A record and the serial number that it received when it was first stored."""
 
 
-class Records(Generic[_R]):
+class Records[R]:
     """A view of one collection that includes the unit of work's uncommitted changes. Queries return the oldest
     first.
     """
 
-    def __init__(self, unit: Inventory, collection: schema.Collection[_R]) -> None:
+    def __init__(self, unit: Inventory, collection: schema.Collection[R]) -> None:
         self.collection = collection
         self._unit = unit
-        self._stored: dict[Key, Numbered[_R] | None] = {}
+        self._stored: dict[Key, Numbered[R] | None] = {}
         self._results: dict[Key, list[Key]] = {}
-        self._changed: dict[Key, Numbered[_R] | None] = {}
-        self._at_savepoint: dict[Key, Numbered[_R] | None] = {}
+        self._changed: dict[Key, Numbered[R] | None] = {}
+        self._at_savepoint: dict[Key, Numbered[R] | None] = {}
         self._indexes: dict[str, dict[object, set[Key]]] = {}
         """In-memory indexes over the uncommitted changes. For each queried field, they map a value to the keys of the
         changed records that have or once had it.
         """
         self._hashes: dict[tuple[str, str], bytes] = {}
 
-    def get(self, *key: object) -> _R | None:
+    def get(self, *key: object) -> R | None:
         """Return the record with a key, or None."""
         numbered_record = self._current(key)
         return None if numbered_record is None else numbered_record[1]
 
-    def require(self, *key: object) -> _R:
+    def require(self, *key: object) -> R:
         """Return a record that another record refers to. Raises Refused `database.damaged` if it is missing."""
         if (record := self.get(*key)) is None:
             raise Refused("database.damaged", f"a record is missing from {self.collection.table.name}")
         return record
 
-    def get_many(self, keys: Iterable[Key]) -> list[_R]:
+    def get_many(self, keys: Iterable[Key]) -> list[R]:
         """Return the records with these keys, skipping missing ones. The keys are read in batches."""
         requested_keys = list(keys)
         unread_keys = [key for key in requested_keys if key not in self._stored]
@@ -79,7 +77,7 @@ class Records(Generic[_R]):
             if numbered_record is not None
         ]
 
-    def where(self, **conditions: Any) -> list[_R]:
+    def where(self, **conditions: Any) -> list[R]:
         """Return the records whose fields have these values, or lie in these ranges. Name the most selective first."""
         query = tuple(conditions.items())
         if query not in self._results:
@@ -92,7 +90,7 @@ class Records(Generic[_R]):
         ]
         return [record for _, record in sorted(matches, key=lambda numbered_record: numbered_record[0])]
 
-    def put(self, record: _R) -> None:
+    def put(self, record: R) -> None:
         """Insert a record, or replace the one with its key."""
         key = self.key_of(record)
         existing_record = self._current(key)
@@ -100,18 +98,18 @@ class Records(Generic[_R]):
             key, (self._unit.next_number() if existing_record is None else existing_record[0], record)
         )
 
-    def put_many(self, records: Iterable[_R]) -> None:
+    def put_many(self, records: Iterable[R]) -> None:
         """Insert or replace several records, reading their stored versions in batches first."""
         record_list = list(records)
         self.get_many(map(self.key_of, record_list))
         for record in record_list:
             self.put(record)
 
-    def delete(self, record: _R) -> None:
+    def delete(self, record: R) -> None:
         """Delete the record with this record's key, if there is one."""
         self._change(self.key_of(record), None)
 
-    def key_of(self, record: _R) -> Key:
+    def key_of(self, record: R) -> Key:
         """Return the fields that identify a record."""
         return tuple(getattr(record, field) for field in self.collection.key)
 
@@ -123,7 +121,7 @@ class Records(Generic[_R]):
         """Make the current state the one that `roll_back` restores."""
         self._at_savepoint.clear()
 
-    def recent_changes(self) -> list[tuple[_R | None, _R | None]]:
+    def recent_changes(self) -> list[tuple[R | None, R | None]]:
         """Return the old and the new version of each record that was written since the savepoint."""
         return [(None if old is None else old[1], self.get(*key)) for key, old in self._at_savepoint.items()]
 
@@ -143,7 +141,7 @@ class Records(Generic[_R]):
                 rows_to_write.append(self.row_of(numbered_record))
         return rows_to_write, keys_to_delete
 
-    def row_of(self, numbered_record: Numbered[_R]) -> dict[str, Any]:
+    def row_of(self, numbered_record: Numbered[R]) -> dict[str, Any]:
         """Return a record's encrypted row."""
         record = numbered_record[1]
         row = {field: getattr(record, field) for field in self.collection.plain}
@@ -152,7 +150,7 @@ class Records(Generic[_R]):
         row["record"] = self._unit.transaction().pack(None, numbered_record)
         return row
 
-    def undo_record(self) -> tuple[list[Numbered[_R]], list[Numbered[_R]]]:
+    def undo_record(self) -> tuple[list[Numbered[R]], list[Numbered[R]]]:
         """Return the records that the changes insert, and the earlier versions of those that they replace or delete."""
         pairs = [(self._stored[key], numbered_record) for key, numbered_record in self._differences()]
         inserted_records = [
@@ -172,14 +170,14 @@ class Records(Generic[_R]):
         for numbered_record in earlier_records:
             self._change(self.key_of(numbered_record[1]), numbered_record)
 
-    def _differences(self) -> Iterator[tuple[Key, Numbered[_R] | None]]:
+    def _differences(self) -> Iterator[tuple[Key, Numbered[R] | None]]:
         return (
             (key, numbered_record)
             for key, numbered_record in self._changed.items()
             if numbered_record != self._stored[key]
         )
 
-    def _current(self, key: Key) -> Numbered[_R] | None:
+    def _current(self, key: Key) -> Numbered[R] | None:
         if key in self._changed:
             return self._changed[key]
         if key not in self._stored:
@@ -194,11 +192,11 @@ class Records(Generic[_R]):
             self._stored[keys[-1]] = numbered_record
         return keys
 
-    def _change(self, key: Key, numbered_record: Numbered[_R] | None) -> None:
+    def _change(self, key: Key, numbered_record: Numbered[R] | None) -> None:
         self._at_savepoint.setdefault(key, self._current(key))
         self._set(key, numbered_record)
 
-    def _set(self, key: Key, numbered_record: Numbered[_R] | None) -> None:
+    def _set(self, key: Key, numbered_record: Numbered[R] | None) -> None:
         self._changed[key] = numbered_record
         if numbered_record is not None:
             for field, index in self._indexes.items():
@@ -298,7 +296,7 @@ class Inventory:
         self._revision: int | None = None
         self._numbers_used = 0
 
-    def run(self, work: Callable[[Inventory], _T]) -> _T:
+    def run[T](self, work: Callable[[Inventory], T]) -> T:
         """Call a function with this inventory. Its queries share one read transaction, which ends with the call."""
         with self._lock, self._exit_stack:
             try:

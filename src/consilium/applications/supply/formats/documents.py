@@ -130,7 +130,7 @@ def _recode_xml(xml_bytes: bytes) -> bytes:
         return xml_bytes
     try:
         return xml_bytes.decode(declaration[1].decode()).encode()
-    except (LookupError, UnicodeError):
+    except LookupError, UnicodeError:
         raise BAD_DOCUMENT(
             f"the document cannot be decoded in its declared encoding, {declaration[1].decode()}"
         ) from None

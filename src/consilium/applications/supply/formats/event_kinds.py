@@ -147,7 +147,8 @@ def _classify_event(
     for name in event:
         if not name.startswith("{") and name not in FIELDS.get(event_type, event):
             reader.fault(name[:80], f"this field is not allowed in {event_type}")
-    common_fields = _parse_common_fields(reader, event_index, digest) | {"legacy_hash": legacy_digest}
+    common_fields = _parse_common_fields(reader, event_index, digest)
+    common_fields["legacy_hash"] = legacy_digest
     common_fields["readings"] = readings_of(event, common_fields["time_ms"])
     match event_type:
         case "ObjectEvent":

@@ -64,7 +64,7 @@ def find_receipts(text: str) -> list[PackReceipt]:
                 gs1_keys.gtin(gtin),
                 unquote(serial),
             )
-        except (Refused, ValueError):  # the text only resembles a receipt
+        except Refused, ValueError:  # the text only resembles a receipt
             continue
         receipts[receipt] = None
     return list(receipts)

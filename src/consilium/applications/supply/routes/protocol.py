@@ -6,7 +6,7 @@ import base64
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -67,8 +67,6 @@ _FIELD_ERRORS: Final = {
 _VERSION: Final = re.compile(r"[0-9]{1,3}(?:\.[0-9]{1,3}){0,2}")
 _ACCEPTABLE: Final = re.compile(r"application/(?:(?:ld\+)?json|\*)|\*/\*", re.IGNORECASE)
 
-_T = TypeVar("_T")
-
 
 @dataclass(frozen=True, slots=True)
 class Call:
@@ -83,7 +81,7 @@ class Call:
         """Return the URL of an EPCIS resource."""
         return "/".join((self.context.base_url, ROOT, *(quote(segment, safe="") for segment in segments)))
 
-    async def run(self, function: Callable[..., _T], *arguments: Any) -> _T:
+    async def run[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a blocking function of the store with the database and further arguments."""
         database = self.inventory.database
         return await database.run(lambda: function(database, *arguments))
@@ -97,13 +95,13 @@ class Call:
         except ValueError as error:
             raise BAD_QUERY(f"perPage: {error}") from None
 
-    def position(self, position_type: type[_T]) -> _T | None:
+    def position[T](self, position_type: type[T]) -> T | None:
         """Return the value in `nextPageToken`, or None for the first page. Raises Refused `supply.bad_query`."""
         if (token := self._single_parameter("nextPageToken")) is None:
             return None
         try:
             return msgspec.msgpack.decode(base64.urlsafe_b64decode(token + "=="), type=position_type)
-        except (ValueError, msgspec.DecodeError):
+        except ValueError, msgspec.DecodeError:
             raise BAD_QUERY("nextPageToken: it is not a token from this resource's Link header") from None
 
     def next_link(self, position: object | None) -> dict[str, str]:

@@ -134,7 +134,7 @@ def _prefixes(call: Call) -> dict[str, str]:
         if text.startswith("{"):
             return msgspec.json.decode(text, type=dict[str, str])
         return dict(map(str.strip, pair.split("=", 1)) for pair in text.split(",") if pair.strip())  # type: ignore[misc]
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         raise BAD_HEADER("GS1-Extensions: write it as prefix=URI, with commas between entries") from None
 
 

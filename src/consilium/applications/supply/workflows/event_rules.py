@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -83,8 +83,6 @@ IN_STOCK_OR_ASIDE: Final[tuple[State, ...]] = ("held", "aside")
 OPENED: Final[tuple[State, ...]] = ("opened",)
 SET_ASIDE_DISPOSITIONS: Final = frozenset(("damaged", "disposed", "expired", "non_sellable_other"))
 """The dispositions that block dispensing without making goods suspect, so that they can still be returned."""
-_Lifted = TypeVar("_Lifted", Hold, Recall)
-_T = TypeVar("_T")
 _EMPTIED: Final = "emptied "
 _CALLED_OFF: Final = "called off "
 
@@ -476,7 +474,7 @@ def _save_note(store: Inventory, name: str, details: object) -> None:
     store.notes.put(Note(name, msgspec.json.encode(details).decode()))
 
 
-def _load_note(store: Inventory, name: str, details_type: type[_T]) -> _T | None:
+def _load_note[T](store: Inventory, name: str, details_type: type[T]) -> T | None:
     note = store.notes.get(name)
     return None if note is None else msgspec.json.decode(note.text, type=details_type)
 
@@ -874,7 +872,7 @@ def _reverse(store: Inventory, event: Correction | Dispensing, facts: Facts) -> 
     return EventEffects(_moves("reverse", selection_of(goods)))
 
 
-def _inverted(event: _Lifted) -> _Lifted:
+def _inverted[Lifted: (Hold, Recall)](event: Lifted) -> Lifted:
     return msgspec.structs.replace(event, is_lifted=not event.is_lifted)
 
 

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from datetime import date
 from decimal import Decimal
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.formats import codes
@@ -20,8 +20,6 @@ from consilium.ledger.api import Refused
 
 OWN_USE: Final = gs1_keys.INTERNAL_PREFIX
 """The GS1 prefix for internal numbers. These GLNs never leave the database."""
-
-_E = TypeVar("_E", bound=Event)
 
 
 class ScannedGoods(NamedTuple):
@@ -94,8 +92,8 @@ async def correct_case(
     return tuple(corrected_keys)
 
 
-def manual_event(
-    event_type: Callable[..., _E], goods: ScannedGoods, time_ms: int, **event_fields: Any
+def manual_event[E: Event](
+    event_type: Callable[..., E], goods: ScannedGoods, time_ms: int, **event_fields: Any
 ) -> ReportedEvent:
     """Build an event of the given type for these goods, with a new random id.
 

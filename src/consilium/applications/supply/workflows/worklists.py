@@ -270,7 +270,8 @@ def _shelf_lot(row: inventory.Row, line: LotLine) -> ShelfLot:
     def total(*states: State) -> str:
         return _quantity(row.lot, sum(row.packs.get(state, 0) for state in states))
 
-    fields = msgspec.structs.asdict(line) | {"quantity": total("held")}
+    fields = msgspec.structs.asdict(line)
+    fields["quantity"] = total("held")
     return ShelfLot(**fields, quarantined=total(*QUARANTINED), dispensed=total("sold", "opened"))
 
 

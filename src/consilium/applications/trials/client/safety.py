@@ -6,7 +6,6 @@ The events and their times are public. The reports and reasons are encrypted for
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TypeVar
 
 from consilium.applications.trials.client import queries
 from consilium.applications.trials.contract import data, randomisation
@@ -16,8 +15,6 @@ from consilium.applications.trials.model.private_data import ReasonText, ReportT
 from consilium.client import Session, private_data
 from consilium.contracts.api import LetterKind
 from consilium.ledger.api import Refused, codec
-
-_W = TypeVar("_W", bound=codec.Wire)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,9 +45,9 @@ async def look(session: Session, trial: bytes) -> Safety:
     return safety_report
 
 
-async def _read(
-    session: Session, data_kind: LetterKind, data_key: bytes, digest: bytes, plaintext_type: type[_W]
-) -> _W | None:
+async def _read[W: codec.Wire](
+    session: Session, data_kind: LetterKind, data_key: bytes, digest: bytes, plaintext_type: type[W]
+) -> W | None:
     """Fetch and decrypt private data, or return None if it has not arrived, so that the rest can still be read."""
     try:
         return unseal(

@@ -51,7 +51,7 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
         try:
             line = msgspec.json.decode(raw_line, type=_Line)
             entry = None if line.entry is None else codec.decode(line.entry, Entry, FILE_BYTES_MAX)
-        except (msgspec.DecodeError, Refused, ValueError):
+        except msgspec.DecodeError, Refused, ValueError:
             raise ValueError(f"line {line_number} is damaged") from None
         if line.person is not None:
             tables.add_person(line.person)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import sqlalchemy as sa
 
@@ -25,8 +25,6 @@ from consilium.applications.trials.model.private_data import Entry
 from consilium.database import Database, DatabaseTransaction, PatientRef
 
 PEOPLE_PER_QUERY: Final = 500
-
-_T = TypeVar("_T")
 
 
 def log_key(database: Database, path: Path) -> bytes:
@@ -232,9 +230,9 @@ class LogTables:
         row = {"log": self._log_id, "number": number, "value": self._transaction.pack(patient, value)}
         return row if patient is None else {**row, "patient": patient}
 
-    def _values(
-        self, table: sa.Table, value_type: type[_T], *conditions: sa.ColumnElement[bool]
-    ) -> Iterator[tuple[int, _T]]:
+    def _values[T](
+        self, table: sa.Table, value_type: type[T], *conditions: sa.ColumnElement[bool]
+    ) -> Iterator[tuple[int, T]]:
         for page in self._transaction.pages(table, table.c.log == self._log_id, *conditions):
             if "patient" in table.c:
                 self._transaction.load_keys([row.patient for row in page])

@@ -149,7 +149,7 @@ def time_ms(timestamp_text: str) -> int | None:
     try:
         moment = dates.parse(timestamp_text).start
         return dates.to_ms(moment, moment.tzinfo or strict.zone())
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

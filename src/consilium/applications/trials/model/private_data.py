@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 from nacl.utils import random
@@ -32,7 +32,6 @@ ENTRIES_MAX: Final = 4_096
 _FORBIDDEN_CHARS: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 """Characters that XML cannot contain, which would make an export impossible."""
 
-_W = TypeVar("_W", bound=codec.Wire)
 _Text = Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)]
 
 
@@ -143,7 +142,7 @@ def seal(reader_keys: Sequence[bytes], plaintext: codec.Wire) -> bytes:
     )
 
 
-def unseal(wallet: Wallet, encrypted_data: bytes, plaintext_type: type[_W]) -> _W:
+def unseal[W: codec.Wire](wallet: Wallet, encrypted_data: bytes, plaintext_type: type[W]) -> W:
     """Decrypt a value as one of its readers. Raises `trials.unreadable` or `codec.newer_version`."""
     reader_count = encrypted_data[0] if encrypted_data else 0
     ciphertext = encrypted_data[1 + reader_count * KEY_BOX_BYTES :]

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import date
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
 from consilium.applications.vaccination.formats import cells, products, validity
@@ -56,7 +56,6 @@ _BATCH_SEGMENTS: Final = ("FHS", "BHS", "BTS", "FTS")
 _DATE: Final = re.compile(
     r"([0-9]{4})(?:([0-9]{2})(?:([0-9]{2})(?:[0-9]{2}){0,3}(?:\.[0-9]+)?)?)?(?:[+-][0-9]{4})?"
 )
-_T = TypeVar("_T")
 
 
 class _Segment:
@@ -101,7 +100,7 @@ class _Segment:
         """Return a component of a field's first repetition."""
         return _component(self.repetitions(field_number)[0], component)
 
-    def parse(self, field_number: int, parser: Callable[[str], _T]) -> _T:
+    def parse[T](self, field_number: int, parser: Callable[[str], T]) -> T:
         """Apply `parser` to a field's first component. If it raises ValueError, add the field's name to the message."""
         try:
             return parser(self.text(field_number))

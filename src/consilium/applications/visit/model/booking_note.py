@@ -76,7 +76,7 @@ def split_choice(note: Letter) -> tuple[Letter, Choice]:
     reason, prefix, choice_json = note.reason.rpartition(_CHOICE_PREFIX)
     try:
         choice = msgspec.json.decode(choice_json, type=Choice) if prefix else None
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         choice = None
     return (note, Choice()) if choice is None else (msgspec.structs.replace(note, reason=reason), choice)
 

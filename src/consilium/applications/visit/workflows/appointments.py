@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -28,13 +28,11 @@ PENDING_MS: Final = contract.HOUR_MS
 PAGE_APPOINTMENTS: Final = 500
 """How many appointments one run of `follow_deaths` checks."""
 
-_T = TypeVar("_T")
 
-
-async def read(database: Database, query: Callable[[DatabaseTransaction], _T]) -> _T:
+async def read[T](database: Database, query: Callable[[DatabaseTransaction], T]) -> T:
     """Run a query on the appointment store in a thread."""
 
-    def run() -> _T:
+    def run() -> T:
         database.prepare(store.SCHEMA)
         with database.read() as transaction:
             return query(transaction)
@@ -42,10 +40,10 @@ async def read(database: Database, query: Callable[[DatabaseTransaction], _T]) -
     return await database.query(run)
 
 
-async def write(database: Database, change: Callable[[DatabaseTransaction], _T]) -> _T:
+async def write[T](database: Database, change: Callable[[DatabaseTransaction], T]) -> T:
     """Change the appointment store in one transaction, in a thread."""
 
-    def run() -> _T:
+    def run() -> T:
         database.prepare(store.SCHEMA)
         with database.write() as transaction:
             return change(transaction)

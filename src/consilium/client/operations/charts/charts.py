@@ -511,7 +511,7 @@ async def person_of(session: Session, *other_wallets: Wallet) -> linking.Person:
             async with asyncio.timeout(PROVIDER_LINKS_TIMEOUT_S):
                 async for other_account in _provider_links(session, wallets[account]):
                     accounts.append(other_account)
-        except (Refused, TimeoutError):  # One unreadable record must not hide the links that were found.
+        except Refused, TimeoutError:  # One unreadable record must not hide the links that were found.
             partly_read_accounts.append(account)
         return accounts
 

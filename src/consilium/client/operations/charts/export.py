@@ -462,6 +462,6 @@ def _checked_json(item: DataItem) -> dict[str, object]:
     try:
         raw = msgspec.json.encode(item)
         read_json(raw, layout.RESOURCE_DEPTH_MAX, len(raw))
-    except (TypeError, RecursionError, Refused):
+    except TypeError, RecursionError, Refused:
         raise Refused("codec.malformed", "an item is not JSON, or is nested too deeply") from None
     return msgspec.json.decode(raw, type=dict[str, object])

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -40,7 +40,6 @@ NAME_CHARS_MAX: Final = 200
 
 _BY_RANK: Final[tuple[Status, ...]] = ("current", "unconfirmed", "hidden")
 _MISDESCRIBED: Final = "the index describes it differently from the evidence"
-_T = TypeVar("_T")
 
 
 def is_export(path: Path) -> bool:
@@ -304,7 +303,7 @@ class _Verifier:
     def _read(self, name: str) -> bytes:
         return self._files.read(self._existing(name), FILE_BYTES_MAX)
 
-    def _json(self, name: str, json_type: type[_T]) -> _T:
+    def _json[T](self, name: str, json_type: type[T]) -> T:
         raw = self._read(name)
         refuse_repeated(raw, name)
         try:

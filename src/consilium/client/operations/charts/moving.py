@@ -585,5 +585,5 @@ def _note_references(record: Opened) -> tuple[tuple[str, bytes], tuple[str, byte
             str(new_identifier["system"]),
             bytes.fromhex(new_identifier["value"]),
         )
-    except (Refused, ValueError, LookupError, TypeError, RecursionError):
+    except Refused, ValueError, LookupError, TypeError, RecursionError:
         return empty_reference, empty_reference

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, Generic, TypeVar, cast
+from typing import Final, cast
 
 import msgspec
 
@@ -54,8 +54,6 @@ can use.
 CATCH_UP: Final = Retry(first_s=0.05, max_s=0.5, within_s=5.0)
 """How long a member's node may take to commit the block with a request for an accounting, or with an erasure."""
 
-_T = TypeVar("_T")
-
 
 @dataclass(frozen=True, slots=True)
 class Disclosed:
@@ -73,10 +71,10 @@ class Disclosed:
 
 
 @dataclass(frozen=True, slots=True)
-class Collected(Generic[_T]):
+class Collected[T]:
     """The items from each institution that answered, and the error of each that did not."""
 
-    items: dict[bytes, list[_T]]
+    items: dict[bytes, list[T]]
     errors: dict[bytes, Refused]
 
 
@@ -284,17 +282,17 @@ async def conditions_of(session: Session, consent: bytes) -> Sequence[Condition]
     ).conditions
 
 
-async def _collect(
+async def _collect[T](
     session: Session,
     part: Part,
-    item_type: type[_T],
+    item_type: type[T],
     selector: bytes | None = None,
     patient: bytes | None = None,
-) -> Collected[_T]:
+) -> Collected[T]:
     nodes = await institutions.all_members(session.rpc)
-    responses: Collected[_T] = Collected({}, {})
+    responses: Collected[T] = Collected({}, {})
 
-    async def ask(institution: bytes) -> list[_T] | Refused:
+    async def ask(institution: bytes) -> list[T] | Refused:
         node, patient_id = nodes[institution], patient or session.identity
         fetch = partial(_fetch, session, node, institution, patient_id, part, item_type, selector)
         try:
@@ -312,18 +310,18 @@ async def _collect(
     return responses
 
 
-async def _fetch(
+async def _fetch[T](
     session: Session,
     node: RpcClient,
     institution: bytes,
     patient: bytes,
     part: Part,
-    item_type: type[_T],
+    item_type: type[T],
     selector: bytes | None,
-) -> list[_T]:
+) -> list[T]:
     ephemeral_key, signing_key = boxes.new_box_key(), await request_key(session)
     decode = msgspec.msgpack.decode if part in ("disclosures", "conditions") else msgspec.json.decode
-    decoded_items: list[_T] = []
+    decoded_items: list[T] = []
     for _ in range(PAGES_MAX):
         requested_ms = session.clock_ms
         digest = data_request_digest(
@@ -351,7 +349,7 @@ async def _fetch(
                 boxes.open_sealed(ephemeral_key, page.sealed), type=list[bytes]
             )
             decoded_items += (
-                cast("list[_T]", raw_items)
+                cast("list[T]", raw_items)
                 if item_type is bytes
                 else [decode(raw_item, type=item_type) for raw_item in raw_items]
             )

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from consilium.client.crypto import records, sharing
 from consilium.client.crypto.envelope import Context, HeaderFields, parse_anchored
@@ -30,8 +30,6 @@ from consilium.contracts.access.emergency import Reason
 from consilium.contracts.kernel.operation import Slot
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-
-_W = TypeVar("_W", bound=codec.Wire)
 
 PERSONS: Final = 2
 ENTRY_BYTES_MAX: Final = 2_048
@@ -251,7 +249,7 @@ def _decrypt(
     return records.open_with_partials(envelope, context, compartment_key, partials).payload
 
 
-async def _read_state(node: RpcClient, slot: Slot[_W], *key_parts: bytes) -> _W | None:
+async def _read_state[W: codec.Wire](node: RpcClient, slot: Slot[W], *key_parts: bytes) -> W | None:
     """Return a state entry as the node last knew it, even if the node is partitioned."""
     raw, _ = await node.state(slot.key(*key_parts))
     return None if raw is None else slot.decode(raw)

@@ -15,7 +15,7 @@ the operation that the caller names. Otherwise a stranger's file could make a ho
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Annotated, Any, Final, Generic, TypeVar
+from typing import Annotated, Any, Final
 
 import msgspec
 from nacl.utils import random
@@ -36,18 +36,15 @@ FILE_BYTES_MAX: Final = 24 * 1024
 UNSIGNED: Final = CarriedAct(None, 0, bytes(64))
 """The placeholder for a body's `act` field before it is signed."""
 
-_W = TypeVar("_W", bound=codec.Wire)
-_Body_co = TypeVar("_Body_co", bound=codec.Wire, covariant=True)
-
 
 @dataclass(frozen=True, slots=True)
-class Carried(Generic[_Body_co]):
+class Carried[Body: codec.Wire]:
     """A relayed operation for one network, whose body includes the signature of the one-time `key`."""
 
     chain_id: bytes
     operation: str
     key: bytes
-    body: _Body_co
+    body: Body
 
     @property
     def act(self) -> CarriedAct:
@@ -74,15 +71,15 @@ def new_key() -> SigningKey:
     return SigningKey(random(SEED_BYTES))
 
 
-def sign(
+def sign[W: codec.Wire](
     key: SigningKey,
     chain_id: bytes,
     operation: str,
-    body: _W,
+    body: W,
     *,
     not_after_ms: int,
     carrier: bytes | None = None,
-) -> Carried[_W]:
+) -> Carried[W]:
     """Sign an operation with a one-time key, for a member to relay.
 
     Args:
@@ -116,7 +113,7 @@ def write(carried: Carried[Any]) -> bytes:
     return encode_json(File(FORMAT, Hex32(carried.chain_id), carried.operation, Hex32(carried.key), raw))
 
 
-def read(raw: bytes, operation: str, kind: type[_W]) -> Carried[_W]:
+def read[W: codec.Wire](raw: bytes, operation: str, kind: type[W]) -> Carried[W]:
     """Parse a relayed operation of the expected name and verify its signature. The ledger checks that the key belongs
     to the object.
 

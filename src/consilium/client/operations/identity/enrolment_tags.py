@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from consilium.client.operations.identity import patients
 from consilium.client.operations.identity.patients import Fault, Member
@@ -25,7 +25,6 @@ from consilium.runtime.retry import Retry
 
 CATCH_UP: Final = Retry(first_s=0.02, max_s=0.5, within_s=3.0)
 
-_T = TypeVar("_T")
 _DEPENDS_ON_STATE: Final = ("patients.tag_not_needed", "patients.still_enrolled", "patients.bad_signature")
 _LOCATOR: Final = Tag("consilium/enrolment-locator/1")
 _TAG: Final = Tag("consilium/enrolment-tag/1")
@@ -219,9 +218,9 @@ async def _as_person(
     return TagReport(sum(response.links for response in link_responses), tuple(log_entries), tuple(faults))
 
 
-async def _at_current_height(
-    session: Session, member: Member, send_request: Callable[[Member], Awaitable[_T]]
-) -> _T:
+async def _at_current_height[T](
+    session: Session, member: Member, send_request: Callable[[Member], Awaitable[T]]
+) -> T:
     """Send a request to a member's node. If it fails because of that node's state, wait for the node to catch up with
     the session's node and retry.
     """

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from nacl.utils import random
 
@@ -45,8 +45,6 @@ normally quick.
 
 _LOCATOR: Final = Tag("consilium/patient-locator/1")
 _SEAL: Final = Tag("consilium/patient-seal/1")
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -499,17 +497,17 @@ async def _load_deals(session: Session) -> tuple[Deal, ...]:
     return deals
 
 
-async def ask_all(
+async def ask_all[T](
     members: Sequence[Member],
-    ask: Callable[[Member], Coroutine[Any, Any, _T]],
-    is_enough: Callable[[_T | Refused], bool] = lambda response: False,
-) -> list[tuple[Member, _T | Refused]]:
+    ask: Callable[[Member], Coroutine[Any, Any, T]],
+    is_enough: Callable[[T | Refused], bool] = lambda response: False,
+) -> list[tuple[Member, T | Refused]]:
     """Ask all members concurrently until a response satisfies `is_enough`.
 
     Errors and timeouts are returned as results.
     """
-    responses_by_index: dict[int, _T | Refused] = {}
-    async with ConcurrentRequests[int, _T]() as requests:
+    responses_by_index: dict[int, T | Refused] = {}
+    async with ConcurrentRequests[int, T]() as requests:
         for index, member in enumerate(members):
             requests.start(index, ask(member))
         while requests.pending_ids:

@@ -82,7 +82,7 @@ async def _names_or_empty(
     try:
         async with asyncio.timeout(WAIT_S):
             return await _request_names(session, institution, practitioner_ids, patients)
-    except (Refused, TimeoutError):
+    except Refused, TimeoutError:
         return {}
 
 

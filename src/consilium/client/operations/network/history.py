@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import astuple, dataclass, field, replace
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -46,10 +46,6 @@ _WRITE_BASIS_EVENTS: Final = (
     writing.CONFIRMED_BY.name,
     writing.HIDDEN_BY.name,
 )
-
-_T = TypeVar("_T")
-_R = TypeVar("_R")
-_W = TypeVar("_W", bound=codec.Wire)
 
 
 async def transaction_events(
@@ -187,7 +183,7 @@ class AccessLine:
     released: tuple[ReleasedLine, ...] = ()
 
 
-async def in_parts(items: Iterable[_T], ask: Callable[[_T], Awaitable[_R]]) -> list[_R]:
+async def in_parts[T, R](items: Iterable[T], ask: Callable[[T], Awaitable[R]]) -> list[R]:
     """Await `ask` for each item, READS_AT_ONCE at a time, and return the results in order.
 
     Args:
@@ -235,14 +231,14 @@ async def certified_height(rpc: RpcClient) -> int:
     return await rpc.certified_height()
 
 
-async def said_last(
+async def said_last[W: codec.Wire](
     rpc: RpcClient,
     told: EventKind,
-    kind: type[_W],
+    kind: type[W],
     height: int,
     subject: bytes | None = None,
     before: bytes | None = None,
-) -> _W | None:
+) -> W | None:
     """Return the payload of the last event of a kind above `height` (and before transaction `before`), or None.
 
     Certified state lags by one block. A read-modify-write based only on it would overwrite a change in the newest

@@ -35,7 +35,7 @@ def said_in(payload: bytes) -> Digest:
     """
     try:
         resource = json.loads(payload, parse_float=as_written)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return _CONTENT_TAG.digest(payload)
     if not isinstance(resource, dict) or "resourceType" not in resource:
         return _CONTENT_TAG.digest(payload)

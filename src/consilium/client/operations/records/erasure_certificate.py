@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 
@@ -51,7 +51,6 @@ MAGIC: Final = MAGIC_WORDS + b"1\n"
 _CHECKSUM: Final = Tag("consilium/erasure-certificate/1")
 
 RawReceipt = Annotated[bytes, msgspec.Meta(max_length=RECEIPT_BYTES_MAX)]
-_W = TypeVar("_W", bound=codec.Wire)
 
 
 class Recipient(codec.Wire, frozen=True):
@@ -272,9 +271,9 @@ def _order(receipt: Proved) -> tuple[RequestErasure, ErasureVerdict, bytes, int]
     return request, verdict, entry.requested_by, entry.requested_ms
 
 
-def _operation(
-    receipt: Proved, operation_name: str, body_type: type[_W], result_type: type[ErasureVerdict] | None
-) -> tuple[_W, ErasureVerdict]:
+def _operation[W: codec.Wire](
+    receipt: Proved, operation_name: str, body_type: type[W], result_type: type[ErasureVerdict] | None
+) -> tuple[W, ErasureVerdict]:
     """Return the body and, if `result_type` is given, the result of the named operation in a successful transaction."""
     if receipt.transaction is None or receipt.leaf is None or receipt.leaf.code != OK:
         raise Refused("erasure.bad_certificate", f"the receipt does not prove a successful {operation_name}")

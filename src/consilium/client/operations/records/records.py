@@ -233,7 +233,7 @@ async def enrol_signed(
     """
     try:
         key, encryption_key, proof = (bytes.fromhex(signed[name]) for name in SIGNED_ENROLMENT_FIELDS)
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         raise Refused(
             "codec.malformed", f"an enrolment must have {', '.join(SIGNED_ENROLMENT_FIELDS)}, in hexadecimal"
         ) from None
@@ -909,7 +909,7 @@ async def _encrypt_and_store(
 
 async def _sealed_groups(
     seal_group: Callable[[list[Payload]], list[_Sealed]], payloads: Sequence[Payload]
-) -> AsyncGenerator[tuple[list[Payload], list[_Sealed]], None]:
+) -> AsyncGenerator[tuple[list[Payload], list[_Sealed]]]:
     """Yield groups of payloads with their encrypted records."""
     if (
         0 < len(payloads) <= SHARED_PAYLOADS_MAX

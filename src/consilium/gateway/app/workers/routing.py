@@ -136,7 +136,7 @@ class WorkerRouter:
             try:
                 async with asyncio.timeout(REPORT_TIMEOUT_S), session.get(f"http://worker{path}") as response:
                     return await response.read() if response.status in statuses else None
-            except (aiohttp.ClientError, TimeoutError):
+            except aiohttp.ClientError, TimeoutError:
                 return None
 
         reports = dict(
@@ -176,7 +176,7 @@ async def _read_body(request: web.Request, token_resolver: TokenResolver) -> io.
     try:
         while body.tell() <= BODY_BYTES_MAX and (chunk := await request.content.readany()):
             body.write(chunk)
-    except (web.RequestPayloadError, ConnectionError):
+    except web.RequestPayloadError, ConnectionError:
         return None
     return body
 

@@ -7,7 +7,7 @@ import re
 from codecs import BOM_UTF8
 from collections.abc import Callable, Mapping
 from functools import cache, partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from aiohttp import hdrs, web
@@ -23,7 +23,6 @@ from consilium.runtime.encodings import as_utf8
 _CREDENTIALS: Final = frozenset({"authorization", "cookie", "proxy-authorization"})
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f]")
 _LOCATION: Final = re.compile(r" - at `\$\.?(.*)`$")
-_T = TypeVar("_T")
 
 
 async def parse(
@@ -142,7 +141,7 @@ def _is_json(media_type: str) -> bool:
     return media_type.endswith(("/json", "+json"))
 
 
-async def _run(read: Callable[[bytes], _T], body: bytes) -> _T:
+async def _run[T](read: Callable[[bytes], T], body: bytes) -> T:
     return await asyncio.to_thread(read, body) if len(body) >= responses.HEAVY_BYTES else read(body)
 
 

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consilium.appkit import filing
 from consilium.appkit.patient_logins import PatientLogins
@@ -50,8 +50,6 @@ from consilium.ingest.review.death_conflicts import hold_death_conflict
 from consilium.ledger.errors import Refused
 
 APPS: Final = "/apps"
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,7 +220,7 @@ class RouteContext(ApplicationContext):
         """Return 32 bytes that are the same in each retry."""
         return self.attempt.secret(f"secret {name}")
 
-    async def once(self, step: str, perform: Callable[[Keep], Awaitable[_T]]) -> _T | Committed:
+    async def once[T](self, step: str, perform: Callable[[Keep], Awaitable[T]]) -> T | Committed:
         """Submit one ledger transaction through the request's outbox."""
         return await self.attempt.once(self.session, step, perform)
 

@@ -15,7 +15,7 @@ import hmac
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 import sqlalchemy as sa
@@ -48,7 +48,6 @@ SEED_BYTES: Final = 32
 
 _LEASES: Final = LeaseTable(REQUESTS, LEASE_MS, until_column="held_until_ms", keeps_rows=True)
 _WAITING: Final = Retry(first_s=0.05, max_s=0.5, within_s=WAIT_S)
-_T = TypeVar("_T")
 
 
 class Reply(NamedTuple):
@@ -75,9 +74,9 @@ class Attempt:
         """Return 32 bytes that are the same in every attempt of a request."""
         return hmac.digest(self._seed, rows.utf8(name), "sha256")
 
-    async def once(
-        self, session: Session, step: str, perform: Callable[[Keep], Awaitable[_T]]
-    ) -> _T | Committed:
+    async def once[T](
+        self, session: Session, step: str, perform: Callable[[Keep], Awaitable[T]]
+    ) -> T | Committed:
         """Resume the step's saved transaction. If there is none, or it had no effect, call `perform`."""
 
         async def save(entry: _Step) -> None:

@@ -104,7 +104,7 @@ class ApplicationRoutes:
                     rules_in_force = await CertifiedState(self._session.rpc).judge(
                         lambda state: rules.in_force(state, at_ms)
                     )
-            except (Refused, TimeoutError):
+            except Refused, TimeoutError:
                 return self._running or frozenset()
             self._checked_tip_ms = at_ms
             self._running = self._built_in | {

@@ -201,7 +201,7 @@ class ChartSource:
             try:
                 async with asyncio.timeout_at(deadline_s):
                     charts.append(await self._open(reader, account))
-            except (Refused, TimeoutError):
+            except Refused, TimeoutError:
                 if account == patient:
                     raise
                 return None

@@ -182,7 +182,7 @@ def detected_issue(response: ShownResponse, card: ShownCard, outcome: Outcome) -
     """
     try:
         outcome_time = dates.format_instant(dates.to_ms(dates.parse_datetime(outcome.outcome_timestamp)))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise Refused("gateway.bad_request", "outcomeTimestamp: expected a date and a time") from None
     override_reason = outcome.override_reason or OverrideReason()
     reason_texts = (

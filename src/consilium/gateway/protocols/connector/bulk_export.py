@@ -201,7 +201,7 @@ class BulkExportClient:
                         # The server's own words are omitted, because they may identify a patient.
                         raise Refused(FAILED, f"the server reported an issue of the type `{code}`")
 
-    async def _lines(self, file: dict[str, Any], has_token: bool) -> AsyncGenerator[bytes, None]:
+    async def _lines(self, file: dict[str, Any], has_token: bool) -> AsyncGenerator[bytes]:
         """Yield the lines of an export file. Truncation raises an error; a retry skips the lines already submitted."""
         file_url = self._client.source.resolve_url(str(file.get("url", "")))
         partial_line, total_bytes = bytearray(), 0
@@ -227,7 +227,7 @@ def _failure(line: bytes) -> str:
     """Return the type of the first issue in an OperationOutcome that may mean missing data, or an empty string."""
     try:
         issues = msgspec.json.decode(line, type=_Outcome).issue
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return "unknown"
     for issue in issues:
         if issue.severity != "information" and not (

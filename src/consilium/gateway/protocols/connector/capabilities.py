@@ -90,7 +90,7 @@ def json_of(response: SourceResponse, resource_type: str) -> dict[str, Any]:
     """
     try:
         body = msgspec.json.decode(response.raw)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         body = None
     if not isinstance(body, dict) or (resource_type and body.get("resourceType") != resource_type):
         raise Refused("following.bad_answer", f"expected {resource_type or 'a JSON object'}")

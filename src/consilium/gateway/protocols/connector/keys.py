@@ -37,7 +37,7 @@ def read(path: Path) -> PrivateKey:
             if key_text.startswith("{")
             else _key_from_pem(key_text.encode())
         )
-    except (JoseError, ValueError, TypeError, KeyError):
+    except JoseError, ValueError, TypeError, KeyError:
         raise _bad_key_error(path, "expected one private key, as JWK or PEM") from None
     if not isinstance(key, ECKey | RSAKey) or not key.is_private:
         raise _bad_key_error(path, "expected a private key, RSA or EC P-384")

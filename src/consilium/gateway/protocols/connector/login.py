@@ -115,7 +115,7 @@ class Login:
         """Update the clock skew from the Date header, and return whether it changed significantly."""
         try:
             skew_s = parsedate_to_datetime(headers["Date"]).timestamp() - wall_s()
-        except (KeyError, ValueError, TypeError):
+        except KeyError, ValueError, TypeError:
             return False
         if abs(skew_s - self._clock_skew_s) < SKEW_S:
             return False

@@ -60,7 +60,7 @@ def page_of(raw: bytes, base: str) -> Page:
     """Parse a Bundle into a page. Raises Refused `following.bad_answer`."""
     try:
         bundle = _bundle_decoder.decode(raw.removeprefix(BYTE_ORDER_MARK))
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise Refused("following.bad_answer", "expected a Bundle") from None
     if bundle.resourceType != "Bundle":
         raise Refused("following.bad_answer", f"expected a Bundle, but received {bundle.resourceType[:40]}")

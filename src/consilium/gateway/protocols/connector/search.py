@@ -157,5 +157,5 @@ def server_time(response: SourceResponse) -> datetime | None:
     """Return the time in a response's Date header, or None."""
     try:
         return parsedate_to_datetime(response.headers["Date"])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None

@@ -127,7 +127,7 @@ def version_of(raw: bytes, base: str) -> Version:
         raise Refused("following.bad_answer", f"a resource has more than {RESOURCE_BYTES_MAX} bytes")
     try:
         resource = _resources.decode(raw)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise Refused("following.bad_answer", "a resource is not a JSON object") from None
     resource_type, identifier = resource.get("resourceType"), resource.get("id")
     name = f"{resource_type}/{identifier}"
@@ -159,7 +159,7 @@ def is_json(raw: bytes) -> bool:
     """Return whether bytes are one complete JSON value."""
     try:
         msgspec.json.decode(raw, type=msgspec.Raw)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return False
     return True
 

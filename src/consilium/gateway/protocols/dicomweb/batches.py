@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import aclosing
 from itertools import groupby, islice
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 import msgspec
@@ -26,8 +26,6 @@ LOADED_BYTES_MAX: Final = 128 * 1024 * 1024
 CONVERSIONS_MAX: Final = 2
 PIECE_BYTES_MAX: Final = 1024 * 1024
 _PATIENT_GROUP: Final = "0010"
-
-_T = TypeVar("_T")
 
 
 class StoredInstance(NamedTuple):
@@ -109,7 +107,7 @@ class BatchReader:
             )
         return b"".join([piece async for _, piece in self.stream(extents)])
 
-    async def stream(self, extents: Sequence[Extent]) -> AsyncGenerator[tuple[int, bytes], None]:
+    async def stream(self, extents: Sequence[Extent]) -> AsyncGenerator[tuple[int, bytes]]:
         """Yield the extents' bytes in pieces, each with the position of its extent. A long read bypasses the cache."""
         steps = [(record, list(cuts)) for record, cuts in groupby(_cuts(extents), key=lambda cut: cut[0])]
         fetch = self._cached if len(steps) <= READ_AHEAD_RECORDS else _fetch
@@ -160,10 +158,10 @@ async def _fetch(record: _Record) -> bytes:
         return b"".join([piece async for piece in pieces])
 
 
-async def _decode(raw: bytes, model: type[_T]) -> _T:
+async def _decode[T](raw: bytes, model: type[T]) -> T:
     try:
         return await asyncio.to_thread(lambda: msgspec.json.decode(raw, type=model))
-    except (msgspec.DecodeError, UnicodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeError, RecursionError:
         raise _damaged() from None
 
 

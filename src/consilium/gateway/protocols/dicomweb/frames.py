@@ -103,7 +103,7 @@ class FrameRoutes:
         if is_thumbnail or (len(frames) == 1 and not media.accepted(request)[0].is_multipart):
             return web.Response(body=first_picture, content_type=options.media_type, headers=PRIVATE)
 
-        async def parts() -> AsyncGenerator[PartStart | bytes, None]:
+        async def parts() -> AsyncGenerator[PartStart | bytes]:
             for number, (instance, position) in enumerate(frames):
                 content = await picture(instance, position) if number else first_picture
                 url = f"{instance_url(request, instance)}/frames/{position + 1}/rendered"
@@ -131,7 +131,7 @@ class FrameRoutes:
         convert = decompress if syntax != stored_syntax else lambda frame: frame.content
         _extents(instance, details, max(positions))
 
-        async def stored_parts() -> AsyncGenerator[PartStart | bytes, None]:
+        async def stored_parts() -> AsyncGenerator[PartStart | bytes]:
             for position in positions:
                 extents = _extents(instance, details, position)
                 async with aclosing(self._part(part_type, f"{url}/{position + 1}", extents)) as pieces:
@@ -143,7 +143,7 @@ class FrameRoutes:
         first_frame = await self._decode(instance, details, positions[0], convert)
         frames_per_part = len(positions) if is_one_value and syntax != stored_syntax else 1
 
-        async def converted_parts() -> AsyncGenerator[PartStart | bytes, None]:
+        async def converted_parts() -> AsyncGenerator[PartStart | bytes]:
             for number, position in enumerate(positions):
                 content = await self._decode(instance, details, position, convert) if number else first_frame
                 if number % frames_per_part == 0:
@@ -154,7 +154,7 @@ class FrameRoutes:
 
     async def _part(
         self, media_type: str, url: str, extents: Sequence[Extent]
-    ) -> AsyncGenerator[PartStart | bytes, None]:
+    ) -> AsyncGenerator[PartStart | bytes]:
         yield PartStart(media_type, sum(extent.size_bytes for extent in extents), url)
         async with aclosing(self._batches.stream(extents)) as pieces:
             async for _, piece in pieces:
@@ -184,7 +184,7 @@ class FrameRoutes:
 
 
 def _response(
-    request: web.Request, media_type: str, parts: AsyncGenerator[PartStart | bytes, None], part_count: int
+    request: web.Request, media_type: str, parts: AsyncGenerator[PartStart | bytes], part_count: int
 ) -> web.StreamResponse:
     preferred = next(media_range for media_range in media.accepted(request) if media_range.covers(media_type))
     is_single = part_count == 1 and preferred.name == media_type and not preferred.is_multipart

@@ -134,11 +134,11 @@ class PartStart(NamedTuple):
     url: str
 
 
-def multipart_response(part_type: str, pieces: AsyncGenerator[PartStart | bytes, None]) -> web.StreamResponse:
+def multipart_response(part_type: str, pieces: AsyncGenerator[PartStart | bytes]) -> web.StreamResponse:
     """Return a response that streams parts."""
     boundary = secrets.token_hex(16)
 
-    async def body() -> AsyncGenerator[bytes, None]:
+    async def body() -> AsyncGenerator[bytes]:
         separator = ""
         async with aclosing(pieces):
             async for piece in pieces:
@@ -157,10 +157,10 @@ def multipart_response(part_type: str, pieces: AsyncGenerator[PartStart | bytes,
     )
 
 
-def single_response(media_type: str, pieces: AsyncGenerator[PartStart | bytes, None]) -> web.StreamResponse:
+def single_response(media_type: str, pieces: AsyncGenerator[PartStart | bytes]) -> web.StreamResponse:
     """Return a response that streams one part's content without a multipart body."""
 
-    async def body() -> AsyncGenerator[bytes, None]:
+    async def body() -> AsyncGenerator[bytes]:
         async with aclosing(pieces):
             async for piece in pieces:
                 if not isinstance(piece, PartStart):

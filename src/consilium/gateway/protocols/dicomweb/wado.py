@@ -69,7 +69,7 @@ async def files(studies: Studies, request: web.Request, requester: FhirRequester
         return _response(request, ranges[0], await _converted_parts(studies, request, instances, unaccepted))
     pieces = studies.batches.stream([instance.extent() for instance in instances])
 
-    async def parts() -> AsyncGenerator[PartStart | bytes, None]:
+    async def parts() -> AsyncGenerator[PartStart | bytes]:
         current_position = None
         async with aclosing(pieces):
             async for position, piece in pieces:
@@ -86,7 +86,7 @@ async def files(studies: Studies, request: web.Request, requester: FhirRequester
 
 
 def _response(
-    request: web.Request, preferred: media.MediaRange, parts: AsyncGenerator[PartStart | bytes, None]
+    request: web.Request, preferred: media.MediaRange, parts: AsyncGenerator[PartStart | bytes]
 ) -> web.StreamResponse:
     if "instance" in request.match_info and preferred.name == media.DICOM and not preferred.is_multipart:
         return media.single_response(media.DICOM, parts)
@@ -98,7 +98,7 @@ async def _converted_parts(
     request: web.Request,
     instances: Sequence[StoredInstance],
     unaccepted: Sequence[IndexedInstance],
-) -> AsyncGenerator[PartStart | bytes, None]:
+) -> AsyncGenerator[PartStart | bytes]:
     """Convert one file at a time. The first is converted now, so that a missing codec is still answered with 406."""
 
     async def convert(instance: StoredInstance) -> bytes:
@@ -109,7 +109,7 @@ async def _converted_parts(
     first = next(instance for instance in instances if instance.entry.uid in converted_uids)
     first_file = await convert(first)
 
-    async def parts() -> AsyncGenerator[PartStart | bytes, None]:
+    async def parts() -> AsyncGenerator[PartStart | bytes]:
         for instance in instances:
             entry, url = instance.entry, instance_url(request, instance)
             if entry.uid in converted_uids:
@@ -130,7 +130,7 @@ async def metadata(studies: Studies, request: web.Request, requester: FhirReques
     media_type = media.json_type(request)
     instances = _in_stored_order(await requested_instances(studies, request, requester))
 
-    async def body() -> AsyncGenerator[bytes, None]:
+    async def body() -> AsyncGenerator[bytes]:
         for position, instance in enumerate(instances):
             details, url = await studies.batches.details(instance), instance_url(request, instance)
             for tag in details.bulk.keys() & details.attributes.keys():
@@ -164,8 +164,8 @@ class _Pipe(io.RawIOBase):
 
 
 async def _zipped(
-    instances: Sequence[StoredInstance], pieces: AsyncGenerator[tuple[int, bytes], None]
-) -> AsyncGenerator[bytes, None]:
+    instances: Sequence[StoredInstance], pieces: AsyncGenerator[tuple[int, bytes]]
+) -> AsyncGenerator[bytes]:
     pipe = _Pipe()
     async with aclosing(pieces):
         with zipfile.ZipFile(pipe, "w") as archive:

@@ -81,9 +81,7 @@ async def record_download(
     )
 
 
-async def _as_base64(
-    before: bytes, pieces: AsyncGenerator[bytes, None], after: bytes
-) -> AsyncGenerator[bytes, None]:
+async def _as_base64(before: bytes, pieces: AsyncGenerator[bytes], after: bytes) -> AsyncGenerator[bytes]:
     yield before
     pending = b""
     async with aclosing(pieces):

@@ -52,7 +52,7 @@ class StreamedDownload(web.StreamResponse):
     """A response that is generated after the gate has passed it. A failure aborts the connection."""
 
     def __init__(
-        self, pieces: AsyncGenerator[bytes, None], headers: Mapping[str, str], size_bytes: int | None = None
+        self, pieces: AsyncGenerator[bytes], headers: Mapping[str, str], size_bytes: int | None = None
     ) -> None:
         super().__init__(headers={**headers, **PRIVATE})
         self._pieces = pieces

@@ -77,7 +77,7 @@ class OperationParameters:
         try:
             # An unescaped plus arrives as a space.
             return None if text is None else moment(text.replace(" ", "+"), strict.date_zone())
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise Refused("gateway.bad_request", f"{name} is not a valid FHIR date or dateTime") from None
 
 

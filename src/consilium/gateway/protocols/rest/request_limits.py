@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -12,8 +12,6 @@ from consilium.formats.fhir.strict_json import check_shape
 from consilium.ledger.errors import Refused
 
 NAME_CHARS_MAX: Final = 100
-
-_T = TypeVar("_T")
 
 
 def check_texts(named_texts: Iterable[tuple[str, str]]) -> None:
@@ -37,14 +35,14 @@ def check_json(raw: bytes) -> None:
     check_no_nul(raw)
 
 
-def check_numbers(value: _T) -> _T:
+def check_numbers[T](value: T) -> T:
     """Return a typed body or query. Raises Refused `gateway.bad_request` if a number in it is out of range."""
     if problem := input_limits.value_problem(value):
         raise Refused("gateway.bad_request", f"the request {problem}")
     return value
 
 
-def decode_json(raw: bytes, decode: Callable[[bytes], _T]) -> _T:
+def decode_json[T](raw: bytes, decode: Callable[[bytes], T]) -> T:
     """Check and decode a JSON body.
 
     Raises:

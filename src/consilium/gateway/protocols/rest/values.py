@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from aiohttp import web
@@ -12,10 +12,8 @@ from consilium.gateway.protocols.rest.request_limits import check_numbers, decod
 from consilium.gateway.protocols.rest.responses import PRIVATE
 from consilium.ledger.errors import Refused
 
-T = TypeVar("T")
 
-
-async def read_value(request: web.Request, body_type: type[T]) -> T:
+async def read_value[T](request: web.Request, body_type: type[T]) -> T:
     """Decode a request's JSON body as `body_type`. Raises Refused `gateway.bad_request`, `bundle.too_deep`."""
     try:
         return check_numbers(

@@ -61,5 +61,5 @@ class Cursors:
             if len(nonce) < boxes.CIPHER_NONCE_BYTES:
                 raise Refused("search.bad_cursor")
             return _decoder.decode(boxes.decrypt(self.key, nonce, ciphertext, requester_id))
-        except (Refused, binascii.Error, ValueError):
+        except Refused, binascii.Error, ValueError:
             raise Refused("search.bad_cursor") from None

@@ -6,7 +6,7 @@ Each parameter is extracted on first use and cached for the chart's lifetime, so
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consilium.gateway.protocols.search import dates, quantities, references, texts, tokens
 from consilium.gateway.protocols.search.parameters import Parameter, Path
@@ -21,7 +21,6 @@ TEXT: Final = "text"
 WRITTEN: Final = "exact"
 PLAIN: Final = ""
 
-T = TypeVar("T")
 Reader = Callable[[Parameter, Path, Any], Iterator[Any]]
 
 
@@ -59,7 +58,7 @@ class TypeIndex:
         self.entries = entries
         self._cache: dict[Hashable, Any] = {}
 
-    def cached(self, key: Hashable, compute: Callable[[], T]) -> T:
+    def cached[T](self, key: Hashable, compute: Callable[[], T]) -> T:
         """Return the cached value for `key`, computing it on first use."""
         if key not in self._cache:
             self._cache[key] = compute()
@@ -100,7 +99,7 @@ def values_of(entry: Entry, parameter: Parameter, aspect: str = PLAIN) -> tuple[
     try:
         values = tuple(_read(parameter, aspect, entry.resource, entry.resource))
         hash(values)
-    except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError):
+    except ArithmeticError, AttributeError, LookupError, TypeError, ValueError:
         return ()
     return values
 

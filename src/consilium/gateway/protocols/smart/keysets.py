@@ -115,7 +115,7 @@ async def read_object(
     """
     try:
         document = msgspec.json.decode(await read_body(response, url))
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         document = None
     if (
         response.status in (400, 401, 403)

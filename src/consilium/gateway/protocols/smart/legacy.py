@@ -55,7 +55,7 @@ def _load_browser_keys(transaction: DatabaseTransaction, path: Path) -> None:
 def _load_signing_key(transaction: DatabaseTransaction, path: Path) -> None:
     try:
         key = RSAKey.import_key(msgspec.json.decode(read_bounded(path, JSON_BYTES_MAX)))
-    except (JoseError, ValueError, TypeError):
+    except JoseError, ValueError, TypeError:
         raise Refused("config.malformed_secret", "expected an RSA key as a JWK") from None
     save_signing_key(transaction, key)
 

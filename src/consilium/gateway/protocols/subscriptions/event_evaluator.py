@@ -250,7 +250,7 @@ class EventEvaluator:
         if media_type in XML_TYPES:
             try:
                 body = (await asyncio.to_thread(xml.xml_of, dict(entry.resource))).encode()
-            except (KeyError, TypeError, AttributeError, ValueError):
+            except KeyError, TypeError, AttributeError, ValueError:
                 media_type = JSON  # A resource with elements that R4 does not define has no XML form.
         return Message(body, media_type, "PUT", event.focus)
 

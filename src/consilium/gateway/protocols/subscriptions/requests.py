@@ -347,7 +347,7 @@ def _end(end_value: Any) -> int | None:
         return None
     try:
         return moment(text(end_value)).start_ms
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise _bad_element("end", "expected a time") from None
 
 

@@ -107,7 +107,7 @@ class WebhookClient:
                 )
             except aiohttp.ClientHttpProxyError as error:
                 return f"The institution's proxy refused the connection with status {error.status}."
-            except (aiohttp.ClientConnectorError, socket.gaierror):
+            except aiohttp.ClientConnectorError, socket.gaierror:
                 return "The webhook cannot be reached."
             except (aiohttp.ClientError, OSError, ValueError) as error:
                 return f"The webhook did not return a valid HTTP response ({type(error).__name__})."

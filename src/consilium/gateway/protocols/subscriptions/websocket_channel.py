@@ -109,7 +109,7 @@ class WebSocketChannel:
                 if socket is not None:
                     await socket.send_str(body.decode())
                     return ""
-        except (ConnectionError, TimeoutError):
+        except ConnectionError, TimeoutError:
             if self._sockets_by_subscription.get(subscription_id) is socket:
                 del self._sockets_by_subscription[subscription_id]
         return "No WebSocket is connected."
@@ -140,7 +140,7 @@ class WebSocketChannel:
                         bound_ids.add(subscription_id)
                         await socket.send_str((await self._greeting(subscription_id)).decode())
                         self._on_bound(subscription_id)
-        except (ConnectionError, TimeoutError):
+        except ConnectionError, TimeoutError:
             pass
         except Refused:
             await socket.close(code=WSCloseCode.TRY_AGAIN_LATER)

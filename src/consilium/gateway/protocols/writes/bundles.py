@@ -231,7 +231,7 @@ async def _with_patch(request: WriteRequest, binary: Any, path: str) -> WriteReq
         raise _malformed(path, f"must be a Binary with the content type {incoming.PATCH}")
     try:
         patch = await incoming.parsed(base64.b64decode(binary.get("data", "")))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise _malformed(f"{path}.data", "must be base64") from None
     except Refused as refusal:
         raise as_http_error(refusal) from None

@@ -56,7 +56,7 @@ def patched(resource: Any, patch: Any, *, merges: bool = False) -> bytes:
             else "a path does not exist"
         )
         raise HttpError("gateway.not_patched", reason, INVALID) from None
-    except (jsonpatch.JsonPatchException, TypeError, ValueError, AttributeError):
+    except jsonpatch.JsonPatchException, TypeError, ValueError, AttributeError:
         raise Refused("gateway.bad_request", "the body is not a valid JSON Patch") from None
 
 

@@ -48,7 +48,7 @@ def _listed_ids(payload: bytes) -> list[str]:
         return []
     try:
         resource = msgspec.json.decode(payload, type=dict)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return []
     return [
         text(part.get("valueString"))
@@ -63,6 +63,6 @@ def _is_acceptable(record: ChartRecord) -> bool:
         return record.type != "Patient"
     try:
         content = msgspec.json.encode(msgspec.json.decode(record.payload))  # An escape must not hide a URL.
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return False
     return not any(url.encode() in content for url in (DECISION, REVIEW))

@@ -177,7 +177,7 @@ def _parse_record(record: ChartRecord) -> _Part:
     try:
         members = _members.decode(record.payload)
         resource_type = msgspec.json.decode(members["resourceType"])
-    except (msgspec.DecodeError, UnicodeDecodeError, KeyError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, KeyError, RecursionError:
         return _Part(record, _binary(record), "Binary")
     if record.is_patient_supplied and not (
         (resource_type in PATIENT_SUPPLIED_TYPES or (record.is_listed and resource_type == "Binary"))

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Hashable
 from contextvars import ContextVar
 from hashlib import blake2b
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from consilium.ledger.errors import Refused
 from consilium.runtime.cache import BoundedCache
@@ -27,31 +27,29 @@ DIGEST_BYTES: Final = 16
 REQUEST_KEY: Final[ContextVar[str]] = ContextVar("question", default="")
 """The key that identifies repeats of the current request, or empty if it never counts as polling."""
 
-_K = TypeVar("_K", bound=Hashable)
 
-
-class PollingDetector(Generic[_K]):
+class PollingDetector[K: Hashable]:
     """Counts repeated requests per open chart, and remembers the polled requests of expired charts."""
 
     def __init__(self) -> None:
-        self._counts_by_chart: dict[_K, Counter[bytes]] = {}
-        self._polled_by_chart: BoundedCache[_K, frozenset[bytes]] = BoundedCache(ENDED_MAX)
+        self._counts_by_chart: dict[K, Counter[bytes]] = {}
+        self._polled_by_chart: BoundedCache[K, frozenset[bytes]] = BoundedCache(ENDED_MAX)
 
-    def count_request(self, chart_key: _K) -> None:
+    def count_request(self, chart_key: K) -> None:
         """Count the current request against an open chart."""
         counts = self._counts_by_chart.setdefault(chart_key, Counter())
         request_digest = _digest(REQUEST_KEY.get())
         if request_digest and (request_digest in counts or len(counts) < DISTINCT_REQUESTS_MAX):
             counts[request_digest] += 1
 
-    def reject_polling(self, chart_key: _K) -> None:
+    def reject_polling(self, chart_key: K) -> None:
         """Raise Refused `gateway.ended` if the current request was polling this chart when it expired."""
         request_digest = _digest(REQUEST_KEY.get())
         if request_digest and request_digest in self._polled_by_chart.get(chart_key, ()):
             raise Refused("gateway.ended")
         self._polled_by_chart.pop(chart_key, None)
 
-    def record_expiry(self, chart_key: _K) -> None:
+    def record_expiry(self, chart_key: K) -> None:
         """Remember which requests were polling a chart that has expired."""
         polled_requests = [
             request_digest
@@ -61,7 +59,7 @@ class PollingDetector(Generic[_K]):
         if polled_requests:
             self._polled_by_chart[chart_key] = frozenset(polled_requests)
 
-    def forget(self, chart_key: _K) -> None:
+    def forget(self, chart_key: K) -> None:
         """Drop the counts of a chart that was evicted before it expired."""
         self._counts_by_chart.pop(chart_key, None)
 

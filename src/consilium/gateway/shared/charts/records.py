@@ -845,7 +845,7 @@ def record_categories(
         resource = msgspec.json.decode(payload, type=dict[str, Any])
         table = network_table().with_screening(SCREENED_LABEL in labels)
         (classification,) = classify([SourcedResource(None, resource)], table)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
     categories = frozenset(classification.classes) - {GENERAL}
     return categories if len(categories) == 1 + len(record_line.also) else None

@@ -214,7 +214,7 @@ class RevocationWatcher:
                     for encoded_report in await self._rpc.newest(nonce)
                 ]
                 status = await self._rpc.status()
-        except (Refused, TimeoutError):
+        except Refused, TimeoutError:
             return False
         validators = ValidatorSet(
             [

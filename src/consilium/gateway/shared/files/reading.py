@@ -90,7 +90,7 @@ class OpenContents:
         """Return a record's header, which has its size."""
         return (await self._unlock(record_id))[0].header
 
-    async def stream(self, record_id: bytes) -> AsyncGenerator[bytes, None]:
+    async def stream(self, record_id: bytes) -> AsyncGenerator[bytes]:
         """Yield a record's plaintext in pieces of about 2 MiB. A caller that stops early must close the generator."""
         key, sources = await self._unlock(record_id)
 

@@ -176,7 +176,7 @@ class LedgerLimits:
         try:
             async with asyncio.timeout(CERTIFIED_WAIT_S):
                 return list(compress(named_patients, await judge_all(self._rpc.states, rules)))
-        except (Refused, TimeoutError):  # Without the node, no emergency can be confirmed.
+        except Refused, TimeoutError:  # Without the node, no emergency can be confirmed.
             return [] if reader == self._institution.identity else named_patients
 
     async def _load_pending(self) -> EnforcedRestrictions:

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from consilium.database import Database
 from consilium.gateway.shared.state import rows
 from consilium.gateway.shared.state.schema import SCHEMA, SECRETS
 from consilium.ledger.errors import Refused
 
-T = TypeVar("T")
 
-
-class ExpiringMap(Generic[T]):
+class ExpiringMap[T]:
     """A map of up to `entries_max` expiring values of one type. All methods block.
 
     Args:

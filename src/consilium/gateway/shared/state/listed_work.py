@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from consilium.database import Database, DatabaseTransaction
 from consilium.database.jobs import ItemId, failed_items, for_each
@@ -15,11 +15,9 @@ ITEMS_PER_QUERY: Final = 200
 FAILED_ITEMS_MAX: Final = 5_000
 """A round ends after passing this many items that it could not finish."""
 
-_Item = TypeVar("_Item")
-
 
 @dataclass(kw_only=True, eq=False)
-class ListedWork(Generic[_Item]):
+class ListedWork[Item]:
     """Handles the listed items with `for_each`, and looks past the failed ones. An idle round costs one query.
 
     Attributes:
@@ -30,9 +28,9 @@ class ListedWork(Generic[_Item]):
     name: str
     database: Database
     clock_ms: Callable[[], int]
-    select: Callable[[DatabaseTransaction, int], Sequence[_Item]]
-    handle: Callable[[_Item], Awaitable[object]]
-    identify: Callable[[_Item], ItemId]
+    select: Callable[[DatabaseTransaction, int], Sequence[Item]]
+    handle: Callable[[Item], Awaitable[object]]
+    identify: Callable[[Item], ItemId]
     timeout_s: float = ITEM_TIMEOUT_S
     retry: Retry = failed_items.RETRY
     _may_have_failures: bool = field(default=True, init=False)
@@ -62,6 +60,6 @@ class ListedWork(Generic[_Item]):
             item_ids = set(map(self.identify, items))
             earlier_ids, failed_count = item_ids, len(item_ids & earlier_ids)
 
-    def _select(self, limit: int) -> Sequence[_Item]:
+    def _select(self, limit: int) -> Sequence[Item]:
         with self.database.read() as transaction:
             return self.select(transaction, limit)

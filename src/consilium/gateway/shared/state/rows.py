@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import sqlalchemy as sa
 
 from consilium.database import Database, DatabaseTransaction
 
 KEYS_AT_ONCE: Final = 500
-
-_T = TypeVar("_T")
 
 
 def count(transaction: DatabaseTransaction, table: sa.Table, *conditions: sa.ColumnElement[bool]) -> int:
@@ -36,7 +34,7 @@ def delete_expired(database: Database, table: sa.Table, now_ms: int) -> None:
         transaction.execute(table.delete().where(table.c.until_ms <= now_ms))
 
 
-def batches(items: Sequence[_T], size: int = KEYS_AT_ONCE) -> Iterator[Sequence[_T]]:
+def batches[T](items: Sequence[T], size: int = KEYS_AT_ONCE) -> Iterator[Sequence[T]]:
     """Split a sequence into parts that fit into one `IN` condition."""
     return (items[start : start + size] for start in range(0, len(items), size))
 

@@ -52,7 +52,7 @@ async def search(
             tags = await tagging.tags_of(
                 members, await worker.tag_key(members, rule), keys, is_emergency=True
             )
-    except (Refused, TimeoutError):
+    except Refused, TimeoutError:
         return EmergencyMatches([], [], False, list(rule.providers))
 
     async def ask(member: bytes) -> EmergencyAnswer:

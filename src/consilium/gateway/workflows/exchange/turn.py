@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Concatenate
 
 from consilium.client.certified_state import judge_in_rounds
 from consilium.client.discovery.calls import Members
@@ -16,9 +16,6 @@ from consilium.database.exchange.registrations import Registration
 from consilium.database.people import People
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
-
-_T = TypeVar("_T")
-_P = ParamSpec("_P")
 
 
 @dataclass(slots=True)
@@ -68,7 +65,7 @@ class Turn:
         """Ask for another turn no later than this."""
         self.next_ms = time_ms if self.next_ms is None else min(self.next_ms, time_ms)
 
-    async def judge(self, rule: Callable[[StateReader], _T]) -> _T:
+    async def judge[T](self, rule: Callable[[StateReader], T]) -> T:
         """Evaluate a function of the ledger's certified state."""
         return await judge_in_rounds(self.session.rpc.states, rule, {})
 
@@ -79,23 +76,23 @@ class Turn:
         except Refused as refusal:
             self.errors.append(refusal)
 
-    async def read(
-        self, work: Callable[Concatenate[DatabaseTransaction, _P], _T], *args: _P.args, **kwargs: _P.kwargs
-    ) -> _T:
+    async def read[**P, T](
+        self, work: Callable[Concatenate[DatabaseTransaction, P], T], *args: P.args, **kwargs: P.kwargs
+    ) -> T:
         """Call a function in a read transaction."""
 
-        def run() -> _T:
+        def run() -> T:
             with self.database.read() as transaction:
                 return work(transaction, *args, **kwargs)
 
         return await self.database.query(run)
 
-    async def write(
-        self, work: Callable[Concatenate[DatabaseTransaction, _P], _T], *args: _P.args, **kwargs: _P.kwargs
-    ) -> _T:
+    async def write[**P, T](
+        self, work: Callable[Concatenate[DatabaseTransaction, P], T], *args: P.args, **kwargs: P.kwargs
+    ) -> T:
         """Call a function in a write transaction."""
 
-        def run() -> _T:
+        def run() -> T:
             with self.database.write() as transaction:
                 return work(transaction, *args, **kwargs)
 

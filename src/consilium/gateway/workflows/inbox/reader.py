@@ -256,7 +256,7 @@ class NoticeReader:
             async with asyncio.timeout(LINK_SEARCH_TIMEOUT_S if has_news else None):
                 if await self._search_for_links(situation, audiences):
                     await self._database.run(link_search.finish, self._database, patient)
-        except (Refused, TimeoutError):
+        except Refused, TimeoutError:
             # An unreachable old record must not hold back a result. The next check searches again.
             if not has_news:
                 raise

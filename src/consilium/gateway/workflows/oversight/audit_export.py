@@ -258,7 +258,7 @@ class _Proofs:
                     return self._summary(bytes.fromhex(glass))
                 case ["local", _]:
                     return self._visit(access_id)
-        except (ValueError, OverflowError, msgspec.DecodeError):
+        except ValueError, OverflowError, msgspec.DecodeError:
             pass
         return None
 

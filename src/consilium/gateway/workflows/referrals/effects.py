@@ -308,7 +308,7 @@ def _reply_due_ms(earlier: Progress | None, progress: Progress, now_ms: int) -> 
         try:
             start_ms = moment(progress.booking.start, strict.date_zone()).start_ms
             return max(now_ms, start_ms or now_ms) + REPLY_MS
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             return None
     was_put_off = earlier is not None and earlier.state in ("booked", "declined")
     is_accepted = progress.state == "accepted" and progress.request.is_referral

@@ -148,7 +148,7 @@ class SearchStatus:
         try:
             async with asyncio.timeout(CHART_WAIT_S):
                 summary = await self._summary(account)
-        except (Refused, TimeoutError):
+        except Refused, TimeoutError:
             summary = None
         self._summaries[account] = (summary,)
         return summary

@@ -199,7 +199,7 @@ def _unstructured(builder: Builder, root: Node, body: Node) -> None:
             if is_encoded
             else content.encode()
         )
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise NotConvertedError("the body is not valid base64") from None
     body.take_text()
     attachment = {

@@ -232,7 +232,7 @@ def _range_text(builder: Builder, value: Node) -> str:
     if value.type in ("", "ST", "ED") and not (value.peek("code") or value.peek("value")):
         return text(value)
     fields = _decoder.decode(msgspec.json.encode(quantities.observed_value(value, builder.times)))
-    return next(map(display.value_text, fields, fields.values()), "") or text(value)
+    return next(map(display.value_text, fields, fields.values(), strict=True), "") or text(value)
 
 
 def _range(builder: Builder, node: Node) -> Json:

@@ -89,7 +89,9 @@ def parties(request, tmp_path):
             stack.enter_context(open_database(institution_config(tmp_path / name), Wallet.create("")))
             for name in ("author", "addressee", "restored")
         ]
-        author, addressee, restored = map(Party, databases, (request.param, other_role, other_role))
+        author, addressee, restored = map(
+            Party, databases, (request.param, other_role, other_role), strict=True
+        )
         author.end_referral()
         yield author, addressee, restored
 

@@ -107,7 +107,7 @@ def attached_x12_claim(bill: ClaimDocument) -> KeptClaim | None:
                 )
                 if x12_claim.levels and lean(_items(x12_claim)[0]) == resource.get("item"):
                     return x12_claim
-            except (KeyError, TypeError, ValueError, Refused, msgspec.MsgspecError):
+            except KeyError, TypeError, ValueError, Refused, msgspec.MsgspecError:
                 return None
     return None
 

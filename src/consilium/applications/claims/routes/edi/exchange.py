@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import TypeVar
 
 from consilium.appkit import Context, sensitivity
 from consilium.applications.claims.cli.context import ClaimsContext
@@ -15,8 +14,6 @@ from consilium.applications.claims.routes.edi.parties import Directory
 from consilium.applications.claims.routes.service import ClaimsService
 from consilium.applications.claims.workflows.members import Member, current_cards
 from consilium.ledger.api import Refused
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,9 +50,9 @@ class Exchange:
                 cards_by_member[member] = NOT_PERMITTED("the patient is erased, or has denied you access")
         return cards_by_member
 
-    async def readable(
-        self, patient: bytes, claims: Sequence[_T], categorize: Callable[[_T], Collection[int]]
-    ) -> Sequence[_T]:
+    async def readable[T](
+        self, patient: bytes, claims: Sequence[T], categorize: Callable[[T], Collection[int]]
+    ) -> Sequence[T]:
         """Return those of a patient's claims that the caller may see."""
         if self.context is None:
             return claims

@@ -465,12 +465,14 @@ def _with_claim_share(lines: Sequence[Decided], share: int, parts: CostShares) -
         line_share = max(min(share, line.paid or 0), 0)
         share -= line_share
         line_parts = parts.limited_to(line_share)
-        parts = CostShares(*map(sub, parts, line_parts))
+        parts = CostShares(*map(sub, parts, line_parts, strict=True))
         yield replace(
             line,
             paid=(line.paid or 0) - line_share,
             patient_pays=(line.patient_pays or 0) + line_share,
-            details=CostShares(*map(add, shares_of(line) or CostShares(), line_parts)).as_details(),
+            details=CostShares(
+                *map(add, shares_of(line) or CostShares(), line_parts, strict=True)
+            ).as_details(),
         )
 
 

@@ -217,7 +217,7 @@ async def aggregation(session: Session, aggregation_id: bytes) -> AggregationRep
             else None
         )
         findings = None if result is None else findings_of(analysis, result)
-    except (ValueError, ArithmeticError, msgspec.DecodeError):
+    except ValueError, ArithmeticError, msgspec.DecodeError:
         raise BAD_QUESTIONS("the institutions' result does not match the request") from None
     return AggregationReport(
         aggregation_id, aggregation_state, analysis.study, model_formula, status, findings

@@ -230,7 +230,7 @@ class Site:
             return await asyncio.to_thread(
                 analysis.step, [row.values for row in rows.values()], missing, decoded_totals
             )
-        except (ArithmeticError, ValueError):  # Only a false contribution can make the totals impossible.
+        except ArithmeticError, ValueError:  # Only a false contribution can make the totals impossible.
             raise StopAggregation("bad_contribution") from None
 
     async def _load_cohort(self, aggregation_id: bytes, aggregation: Aggregation) -> Cohort | None:

@@ -101,5 +101,5 @@ def decrypt(message: bytes, secret: bytes, position: int, participant_count: int
             boxes.open_sealed(boxes.box_key_of(secret), own_box),
             message[participant_count * _KEY_BOX_BYTES :],
         )
-    except (Refused, exceptions.CryptoError):
+    except Refused, exceptions.CryptoError:
         return None

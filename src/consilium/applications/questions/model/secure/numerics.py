@@ -32,7 +32,7 @@ class SingularMatrix(ArithmeticError):
 
 def dot(left: Iterable[float], right: Iterable[float]) -> float:
     """Return the scalar product over the length of the shorter vector."""
-    return fsum(map(mul, left, right))
+    return fsum(map(mul, left, right, strict=False))
 
 
 def cholesky(matrix: Matrix) -> Matrix:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from itertools import combinations, islice, product
 from math import exp, fsum, log, log1p, sqrt
 from operator import mul
-from typing import Final, TypeVar
+from typing import Final
 
 from consilium.applications.questions.contract.version_2 import ROUNDS_MAX
 from consilium.applications.questions.model.design import Design, Filter, Group
@@ -46,8 +46,6 @@ _FLAT_DECREMENT: Final = 1e-4
 _DIVERGING_STEP: Final = 0.05
 """If steps stay this large although the likelihood is flat, a coefficient is growing without bound."""
 _DEVIANCE_TOLERANCE: Final = 1e-7
-
-_N = TypeVar("_N", int, float)
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +132,7 @@ class Regression:
         deviances, residuals, weights = (
             [likelihood[index] for likelihood in likelihoods] for index in range(3)
         )
-        weighted_columns = [list(map(mul, weights, column)) for column in design_columns]
+        weighted_columns = [list(map(mul, weights, column, strict=True)) for column in design_columns]
         hessian = [
             dot(weighted_column, column)
             for index, weighted_column in enumerate(weighted_columns)
@@ -160,11 +158,11 @@ class Regression:
         design_columns = [[1] * len(outcomes), *columns]
         responses = [round(_starting_response(self._family, outcome) * UNIT) for outcome in outcomes]
         products = [
-            sum(map(mul, column, other_column))
+            sum(map(mul, column, other_column, strict=True))
             for index, column in enumerate(design_columns)
             for other_column in design_columns[: index + 1]
         ]
-        return [*(sum(map(mul, responses, column)) for column in design_columns), *products]
+        return [*(sum(map(mul, responses, column, strict=True)) for column in design_columns), *products]
 
     def _start(self, summed_vector: Sequence[int]) -> _StartingStatistics:
         responses, products = summed_vector[: self._size], _triangle(summed_vector[self._size :], self._size)
@@ -231,7 +229,9 @@ class Regression:
             coefficients = [
                 coefficient + change for coefficient, change in zip(best_coefficients, step, strict=True)
             ]
-            changes = [abs(scaled_step) for scaled_step in map(mul, step, start_statistics.spreads)]
+            changes = [
+                abs(scaled_step) for scaled_step in map(mul, step, start_statistics.spreads, strict=True)
+            ]
             if self._family == "linear" or max(changes) < STEP_TOLERANCE:
                 return self._result(start_statistics, coefficients, factor, max(deviance, 0.0))
             if max(changes) > _DIVERGING_STEP and dot(step, sums) < _FLAT_DECREMENT:
@@ -268,7 +268,7 @@ class Regression:
         return [self.formula.variables.index(self._terms[coefficient_index - 1])] if coefficient_index else []
 
 
-def _triangle(numbers: Sequence[_N], size: int) -> list[list[_N]]:
+def _triangle[N: (int, float)](numbers: Sequence[N], size: int) -> list[list[N]]:
     remaining_numbers = iter(numbers)
     return [list(islice(remaining_numbers, length)) for length in range(1, size + 1)]
 

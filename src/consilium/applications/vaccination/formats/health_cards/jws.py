@@ -75,7 +75,7 @@ def is_signed_by(card: Card, key: ECKey) -> bool:
     """Return whether the card's signature verifies with a public key."""
     try:
         jws.deserialize_compact(card.jws, key, registry=_REGISTRY)
-    except (JoseError, ValueError):
+    except JoseError, ValueError:
         return False
     return True
 

@@ -75,7 +75,7 @@ def decrypt(text: str, key_or_link: str) -> bytes:
     registry = _Registry(algorithms=["dir", "A256GCM", "DEF"], strict_check_header=False)
     try:
         return jwe.decrypt_compact(text, OctKey.import_key(secret), registry=registry).plaintext or b""
-    except (JoseError, ValueError, TypeError, KeyError):
+    except JoseError, ValueError, TypeError, KeyError:
         raise BAD_CARD(
             "the file cannot be decrypted: the key belongs to another link, or the file is damaged"
         ) from None

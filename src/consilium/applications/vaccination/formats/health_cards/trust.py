@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from joserfc.errors import JoseError
@@ -30,7 +30,6 @@ ISSUER: Final = re.compile(
 """An issuer's address. The specification requires HTTPS, and a demo on this computer is the only exception."""
 _FILE_NAME: Final = re.compile(r"[A-Za-z0-9_-]{1,100}")
 _ENTRY: Final = re.compile(r"[A-Za-z0-9_-]+(?:\.[0-9]{1,16}(?:\.[0-9]{1,9})?)?")
-_T = TypeVar("_T")
 
 
 class RevocationList(msgspec.Struct, frozen=True):
@@ -143,7 +142,7 @@ def _parse_keys(jwks: object, location: str) -> list[PublicKey]:
         key = _convert(jwk, PublicKey, f"{location}: keys[{index}]")
         try:
             key.to_ec_key()
-        except (JoseError, ValueError):
+        except JoseError, ValueError:
             raise BAD_TRUST_LIST(f"{location}: keys[{index}] is not a point on the curve P-256") from None
         keys.append(key)
     return keys
@@ -170,7 +169,7 @@ def _read(path: Path) -> dict[str, Any]:
     return _convert(parsed_json, dict[str, Any], str(path))
 
 
-def _convert(value: object, expected_type: type[_T], location: str) -> _T:
+def _convert[T](value: object, expected_type: type[T], location: str) -> T:
     try:
         return msgspec.convert(value, expected_type, strict=False)  # Some issuers write counters as strings.
     except msgspec.ValidationError as error:

@@ -168,7 +168,9 @@ def save_list(
 ) -> None:
     """Write a list's rows. `members` is the result of `member_rows`."""
     key = _key(transaction.database, list_type, list_id)
-    list_without_members = {name: [] if name in MEMBER_FIELDS else value for name, value in resource.items()}
+    list_without_members: dict[str, Any] = {
+        name: [] if name in MEMBER_FIELDS else value for name, value in resource.items()
+    }
     transaction.upsert(
         LISTS,
         {"id": key, "value": transaction.pack(None, (list_type, list_id, encode(list_without_members)))},

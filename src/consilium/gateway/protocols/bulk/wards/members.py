@@ -104,7 +104,7 @@ def _is_current(period: Any, now_ms: int) -> bool:
     """
     try:
         end_ms = interval(period).end_ms if isinstance(period, Mapping) else None
-    except (ValueError, OverflowError, TypeError):
+    except ValueError, OverflowError, TypeError:
         return True
     return end_ms is None or end_ms > now_ms
 

@@ -33,7 +33,7 @@ async def form_parameters(request: web.Request) -> dict[str, str]:
     try:
         form = parameters(await request.post())
         check_texts(form.items())
-    except (ValueError, LookupError, RuntimeError, HttpProcessingError, Refused):
+    except ValueError, LookupError, RuntimeError, HttpProcessingError, Refused:
         raise InvalidRequestError("The body is not a form with valid text.") from None
     return form
 

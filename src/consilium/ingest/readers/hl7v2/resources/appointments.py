@@ -94,7 +94,7 @@ def _times(sch: Segment, details: Sequence[Segment]) -> Json:
     if end is None and minutes:
         try:
             end = (parse_datetime(start) + timedelta(minutes=minutes)).isoformat()
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             end = None
     return without_empty(start=start, end=end, _end=None if end else UNKNOWN, minutesDuration=minutes)
 

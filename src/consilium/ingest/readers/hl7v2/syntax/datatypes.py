@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consilium.formats.fhir.oids import system_of, urn_of
 from consilium.ingest.readers.converted import Json
@@ -29,7 +29,6 @@ UNKNOWN: Final = {
 CODE_WORDS_MAX: Final = 1_000
 """Spaces are normalised between this many words of a code. Each replacement takes memory."""
 
-_T = TypeVar("_T")
 _URI: Final = re.compile(r"(?:https?://|urn:)\S+")
 _SPACE: Final = re.compile(r"\s+")
 _SYSTEMS: Final[Mapping[str, str]] = {
@@ -70,14 +69,14 @@ def without_empty(**members: Any) -> Json:
     return {name.rstrip("_"): value for name, value in members.items() if value not in (None, "", [], {})}
 
 
-def present(*values: _T | None) -> list[_T]:
+def present[T](*values: T | None) -> list[T]:
     """Return the values that are not empty."""
     return [value for value in values if value]
 
 
-def each(
-    convert: Callable[[Segment, int, int], _T | None], segment: Segment | None, *fields: int
-) -> list[_T]:
+def each[T](
+    convert: Callable[[Segment, int, int], T | None], segment: Segment | None, *fields: int
+) -> list[T]:
     """Convert every repetition of the given fields, omitting empty results."""
     if segment is None:
         return []
@@ -95,7 +94,7 @@ def joined(lines: Iterable[str | None], separator: str = "\n") -> str:
     return separator.join(line for line in lines if line)
 
 
-def lookup(segment: Segment | None, field: int, table: Mapping[str, _T], component: int = 1) -> _T | None:
+def lookup[T](segment: Segment | None, field: int, table: Mapping[str, T], component: int = 1) -> T | None:
     """Translate a code with a table. A code that the table lacks stays unconverted."""
     translation = None if segment is None else table.get(segment.peek(field, component).upper())
     if segment is not None and translation is not None:

@@ -14,7 +14,7 @@ A field without a default is required.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Annotated, ClassVar, Literal, Self, TypeVar, cast
+from typing import Annotated, ClassVar, Literal, Self, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -55,10 +55,9 @@ class Level(Loop, frozen=True, kw_only=True):
     children: tuple[Self, ...] = ()
 
 
-LevelT = TypeVar("LevelT", bound=Level)
-
-
-def walk(levels: Iterable[LevelT], ancestors: tuple[LevelT, ...] = ()) -> Iterator[tuple[LevelT, ...]]:
+def walk[LevelT: Level](
+    levels: Iterable[LevelT], ancestors: tuple[LevelT, ...] = ()
+) -> Iterator[tuple[LevelT, ...]]:
     """Yield the path from the top to each level, in the order of the file."""
     for level in levels:
         path = (*ancestors, level)
@@ -66,12 +65,12 @@ def walk(levels: Iterable[LevelT], ancestors: tuple[LevelT, ...] = ()) -> Iterat
         yield from walk(cast("tuple[LevelT, ...]", level.children), path)
 
 
-def nest(top: LevelT, *below: LevelT) -> LevelT:
+def nest[LevelT: Level](top: LevelT, *below: LevelT) -> LevelT:
     """Chain hierarchical levels: return `top` with each level in `below` as the only child of the previous one."""
     return replace(top, children=(nest(*below),)) if below else top
 
 
-def rewrite(
+def rewrite[LevelT: Level](
     levels: Iterable[LevelT],
     change: Callable[[tuple[LevelT, ...]], LevelT],
     ancestors: tuple[LevelT, ...] = (),
@@ -86,6 +85,6 @@ def rewrite(
     )
 
 
-def level_in(path: Iterable[LevelT], *codes: str) -> LevelT | None:
+def level_in[LevelT: Level](path: Iterable[LevelT], *codes: str) -> LevelT | None:
     """Return the deepest level in `path` whose HL03 code is one of `codes`, or None."""
     return next((level for level in reversed(tuple(path)) if level.level in codes), None)

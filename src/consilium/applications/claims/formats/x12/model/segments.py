@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import date, datetime
 from decimal import Decimal
-from typing import Annotated, ClassVar, Final, Self, TypeVar
+from typing import Annotated, ClassVar, Final, Self
 
 from consilium.applications.claims.formats.x12.model.base import Loop, Segment
 
@@ -268,11 +268,9 @@ class Service(Loop, frozen=True, kw_only=True):
     teeth: Annotated[tuple[Tooth, ...], "TOO"] = ()
 
 
-_Qualified = TypeVar("_Qualified", Reference, Period, Amount, Quantity, Code)
-_Named = TypeVar("_Named", bound=Name)
-
-
-def find(items: Iterable[_Qualified], *qualifiers: str) -> _Qualified | None:
+def find[Qualified: (Reference, Period, Amount, Quantity, Code)](
+    items: Iterable[Qualified], *qualifiers: str
+) -> Qualified | None:
     """Return the first reference, period, amount, quantity or code that has one of the qualifiers."""
     return next((item for item in items if item.qualifier in qualifiers), None)
 
@@ -289,6 +287,6 @@ def reference(references: Iterable[Reference], qualifier: str) -> str:
     )
 
 
-def party(parties: Iterable[_Named], *roles: str) -> _Named | None:
+def party[Named: Name](parties: Iterable[Named], *roles: str) -> Named | None:
     """Return the first party that has one of the roles."""
     return next((listed_party for listed_party in parties if listed_party.role in roles), None)
