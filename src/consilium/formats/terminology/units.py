@@ -158,8 +158,9 @@ def _library_coefficients(
     from lark.exceptions import LarkError
     from pint import PintError
 
+    parse = _parser()  # If the library cannot load, that error must not pass for an unknown unit.
     try:
-        source_quantity, target_quantity = _parser()(source_unit), _parser()(target_unit)
+        source_quantity, target_quantity = parse(source_unit), parse(target_unit)
         if source_quantity.dimensionality != target_quantity.dimensionality and molar_mass:
             mass = type(source_quantity)(molar_mass, "g/mol")
             source_quantity = (

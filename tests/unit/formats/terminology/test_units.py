@@ -2,7 +2,7 @@ from decimal import Decimal
 
 import pytest
 
-from consilium.formats.terminology import Quantity, Truth, convert, ucum
+from consilium.formats.terminology import Quantity, Truth, convert, ucum, units
 
 YES, NO, UNKNOWN = Truth
 
@@ -98,3 +98,12 @@ def test_a_malformed_quantity_is_parsed_as_none(element):
 
 def test_thousands_per_microlitre_are_not_kelvin():
     assert convert(4, "K/uL", "10*3/uL") == 4
+
+
+def test_a_library_that_cannot_load_is_not_taken_for_an_unknown_unit(monkeypatch):
+    def fail_to_load():
+        raise ValueError("cannot define the unit")
+
+    monkeypatch.setattr(units, "_parser", fail_to_load)
+    with pytest.raises(ValueError, match="cannot define"):
+        convert(1, "hg", "dag")
