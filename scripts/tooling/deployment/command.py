@@ -4,7 +4,8 @@ Each host is a network namespace, 50 ms away from the others, and runs an instal
 configuration. The network starts on the previous release in strict mode, upgrades host by host, and votes for any new
 rules. Each member then applies one file, and a patient takes the journey of care while one host is cut off.
 
-The script needs Linux, root, /usr/bin/python3, nginx, PostgreSQL and SeaweedFS. It works in namespaces of its own,
+The script needs Linux, root, nginx, PostgreSQL, SeaweedFS, a /usr/bin/python3 that the previous release supports, and
+a checkout whose Python every user may run. It works in namespaces of its own,
 which cannot reach the machine's network and disappear when it ends. The exit status is 1 if a step fails.
 """
 
@@ -13,6 +14,7 @@ from __future__ import annotations
 import argparse
 import os
 import shutil
+import stat
 import subprocess
 import sys
 import tempfile
@@ -45,6 +47,8 @@ def missing_requirements() -> list[str]:
     missing = [program for program in (*PROGRAMS, releases.SYSTEM_PYTHON) if not shutil.which(program)]
     if servers.postgresql_programs() is None:
         missing.append("PostgreSQL")
+    if not all(folder.stat().st_mode & stat.S_IXOTH for folder in releases.CHECKOUT_PYTHON.parents):
+        missing.append(f"a Python that every user may run, in place of {releases.CHECKOUT_PYTHON}")
     if os.geteuid() != 0:
         missing.append("root privileges")
     return missing

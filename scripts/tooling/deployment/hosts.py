@@ -22,6 +22,7 @@ from typing import Any, Final
 
 from scripts.tooling.deployment import relay
 from scripts.tooling.deployment.guide import Command
+from scripts.tooling.deployment.releases import CHECKOUT_PYTHON
 
 SERVICE_USER: Final = "consilium"
 HOME: Final = "/var/lib/consilium"
@@ -207,8 +208,16 @@ def _mount_own_folders(host: Host) -> None:
     for folder in OWN_FOLDERS:
         host.path(folder).mkdir(parents=True)
     shutil.copy(Path(__file__).with_name("systemctl"), host.path("/usr/local/bin"))
-    mounts = "".join(
-        f"mount --bind {shlex.quote(str(host.path(folder)))} {folder}; " for folder in OWN_FOLDERS
+    mounts = ""
+    python_folder = CHECKOUT_PYTHON.parents[1]
+    if any(
+        python_folder.is_relative_to(folder) for folder in OWN_FOLDERS
+    ):  # The host's folder would hide it.
+        mount_point = host.path(str(python_folder))
+        mount_point.mkdir(parents=True)
+        mounts += shlex.join(["mount", "--bind", "-o", "ro", str(python_folder), str(mount_point)]) + "; "
+    mounts += "".join(
+        f"mount --rbind {shlex.quote(str(host.path(folder)))} {folder}; " for folder in OWN_FOLDERS
     )
     holder = subprocess.Popen(
         ["ip", "netns", "exec", host.label, "sh", "-ec", f"{mounts}echo ready; exec sleep infinity"],

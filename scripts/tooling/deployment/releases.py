@@ -18,7 +18,8 @@ CACHE: Final = RELEASE_CACHE.parent / "deployment"
 OLD_ENVIRONMENT: Final = CACHE / OLD_COMMIT
 NEW_ENVIRONMENT: Final = CACHE / "checkout"
 SYSTEM_PYTHON: Final = "/usr/bin/python3"
-"""The services run as the user `consilium`, who may be unable to read the interpreter of this checkout."""
+"""The old release runs on the system's Python, as at a hospital, so the upgrade can also change the interpreter."""
+CHECKOUT_PYTHON: Final = Path(sys.executable).resolve()
 UV: Final = (sys.executable, "-m", "uv", "--quiet")
 
 
@@ -30,18 +31,18 @@ def install_old_release() -> None:
     with tempfile.TemporaryDirectory() as folder:
         # The build writes into its source folder, which the tests share.
         source = shutil.copytree(released(OLD_COMMIT).parent, Path(folder, "source"), symlinks=True)
-        _install(source, OLD_ENVIRONMENT, {"CONSILIUM_PORTAL": "0", "CONSILIUM_COMPILED": "0"})
+        _install(source, OLD_ENVIRONMENT, SYSTEM_PYTHON, {"CONSILIUM_PORTAL": "0", "CONSILIUM_COMPILED": "0"})
     complete.touch()
 
 
 def install_checkout() -> None:
     """Install this checkout's wheel, with the portal and the compiled extension."""
     cargo_folder = os.environ.get("CARGO_TARGET_DIR", str(CACHE.parent / "cargo"))
-    _install(PROJECT, NEW_ENVIRONMENT, {"CARGO_TARGET_DIR": cargo_folder})
+    _install(PROJECT, NEW_ENVIRONMENT, str(CHECKOUT_PYTHON), {"CARGO_TARGET_DIR": cargo_folder})
 
 
-def _install(source: Path, environment: Path, build_variables: dict[str, str]) -> None:
-    _install_dependencies(source / "requirements/image.lock", environment)
+def _install(source: Path, environment: Path, interpreter: str, build_variables: dict[str, str]) -> None:
+    _install_dependencies(source / "requirements/image.lock", environment, interpreter)
     program = "import sys, hatchling.build; hatchling.build.build_wheel(sys.argv[1])"
     python = environment / "bin/python"
     with tempfile.TemporaryDirectory() as folder:
@@ -57,13 +58,13 @@ def _install(source: Path, environment: Path, build_variables: dict[str, str]) -
         subprocess.run([*UV, "pip", "install", *options, wheel], check=True)
 
 
-def _install_dependencies(lock: Path, environment: Path) -> None:
+def _install_dependencies(lock: Path, environment: Path, interpreter: str) -> None:
     """Create the environment with the packages of the container image, unless it already has them."""
     stamp, digest = environment / "lock.sha256", hashlib.sha256(lock.read_bytes()).hexdigest()
     if stamp.exists() and stamp.read_text() == digest:
         return
     subprocess.run(
-        [*UV, "venv", "--clear", "--relocatable", "--python", SYSTEM_PYTHON, environment], check=True
+        [*UV, "venv", "--clear", "--relocatable", "--python", interpreter, environment], check=True
     )
     subprocess.run([*UV, "pip", "install", "--python", environment / "bin/python", "-r", lock], check=True)
     stamp.write_text(digest)
