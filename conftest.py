@@ -23,7 +23,7 @@ sys.dont_write_bytecode = False
 # Without bytecode, every node and command of an unpacked release or a copied application would compile it again.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
-from hypothesis import HealthCheck, settings  # noqa: E402
+from hypothesis import HealthCheck, Phase, settings  # noqa: E402
 from hypothesis.internal.conjecture import providers  # noqa: E402
 from joserfc.jwk import RSAKey  # noqa: E402
 from nacl.pwhash import argon2id  # noqa: E402
@@ -44,10 +44,17 @@ pytest_plugins = [
 PROFILE = os.environ.get("HYPOTHESIS_PROFILE", "ci")
 """`HYPOTHESIS_PROFILE=explore` looks for new examples."""
 
+# The phase that explains a failure starts git, which the default tier forbids, and that error would hide the failure.
+PHASES = [phase for phase in Phase if phase is not Phase.explain]
 settings.register_profile(
-    "ci", derandomize=True, deadline=None, database=None, suppress_health_check=[HealthCheck.too_slow]
+    "ci",
+    derandomize=True,
+    deadline=None,
+    database=None,
+    phases=PHASES,
+    suppress_health_check=[HealthCheck.too_slow],
 )
-settings.register_profile("explore", deadline=None, max_examples=1_000, print_blob=True)
+settings.register_profile("explore", deadline=None, max_examples=1_000, phases=PHASES, print_blob=True)
 settings.load_profile(PROFILE)
 if PROFILE == "ci":
     no_constants = providers.Constants()

@@ -27,6 +27,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime import held_locks
 from consilium.runtime.batching import Batcher
 from consilium.runtime.retry import Retry
+from consilium.runtime.shared_lookups import wait_shared
 from consilium.runtime.threads import Bulkhead
 
 CALL_TIMEOUT_S: Final = 30.0
@@ -269,7 +270,7 @@ class Database:
         # This is a future and not a task, because an event loop that ends cancels its tasks, which would lose the lock.
         attempt = asyncio.get_running_loop().run_in_executor(None, self.backend.try_lock, name)
         try:
-            return await asyncio.shield(attempt)
+            return await wait_shared(attempt)
         except asyncio.CancelledError:
             attempt.add_done_callback(_release_abandoned)
             raise

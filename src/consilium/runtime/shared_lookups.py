@@ -9,13 +9,15 @@ async def wait_shared[T](lookup: asyncio.Future[T]) -> T:
     """Wait for a lookup that continues for the other callers if this one is cancelled.
 
     If every caller has left, a failure of the lookup is irrelevant, so asyncio does not log it. Do not use this
-    for a write, whose failure should be logged.
+    for a write whose failure must be logged.
     """
-    try:
-        return await asyncio.shield(lookup)
-    except asyncio.CancelledError:
-        lookup.add_done_callback(_ignore_failure)
-        raise
+    if not lookup.done():
+        try:
+            await asyncio.wait([lookup])  # `asyncio.shield` would log the failure.
+        except asyncio.CancelledError:
+            lookup.add_done_callback(_ignore_failure)
+            raise
+    return lookup.result()
 
 
 def _ignore_failure[T](lookup: asyncio.Future[T]) -> None:

@@ -32,6 +32,7 @@ from typing import Any, Final, Protocol
 
 from consilium.ledger.errors import Refused
 from consilium.runtime import held_locks
+from consilium.runtime.shared_lookups import wait_shared
 
 DURABLE_THREADS: Final = 8
 """The size of the pool for durable writes. A node needs one thread, but tests run several nodes in a process."""
@@ -182,11 +183,9 @@ async def in_thread[**P, T](work: Callable[P, T], *args: P.args, **kwargs: P.kwa
     loop = asyncio.get_running_loop()
     future = loop.run_in_executor(_durable, copy_context().run, partial(work, *args, **kwargs))
     try:
-        return await asyncio.shield(future)
+        return await wait_shared(future)
     except asyncio.CancelledError:
         await asyncio.wait({future})
-        if not future.cancelled():
-            future.exception()
         raise
 
 
@@ -208,10 +207,8 @@ async def entered[T](
     stack = ExitStack()
     enter_task = asyncio.ensure_future(thread(lambda: stack.enter_context(make_context())))
     try:
-        yield await asyncio.shield(enter_task)
+        yield await wait_shared(enter_task)
     finally:
         # On cancellation, wait until entering has finished, so that the context can be exited and nothing leaks.
         await asyncio.wait({enter_task})
-        if not enter_task.cancelled():
-            enter_task.exception()
         await thread(stack.close)

@@ -42,7 +42,7 @@ class Check:
     @property
     def sentence(self) -> str:
         """The statement that is true if the check passes, taken from its docstring."""
-        return (self.function.__doc__ or "").strip().split("\n\n")[0].replace("\n    ", " ")
+        return " ".join((self.function.__doc__ or "").strip().split("\n\n")[0].split())
 
 
 CHECKS: Final[list[Check]] = []

@@ -53,6 +53,7 @@ from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import DoubtfulPatient, OperatorChoice
 from consilium.ingest.readers.input_files import Part
 from consilium.ledger.errors import Refused, refused_by_others
+from consilium.runtime.shared_lookups import wait_shared
 from consilium.runtime.workers import Workers
 
 PERSON_CODES: Final = frozenset({"bundle.another_patient", "bundle.person_differs", "bundle.person_unclear"})
@@ -375,7 +376,7 @@ class ImportRun:
 
         feed_task = asyncio.create_task(feed_all())
         try:
-            await asyncio.shield(feed_task)
+            await wait_shared(feed_task)
         except asyncio.CancelledError:
             # The workers ignore Ctrl-C, so their patients must still be reported and registered.
             self._is_stopped = True

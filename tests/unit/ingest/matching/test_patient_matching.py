@@ -6,7 +6,7 @@ import hashlib
 import json
 import sqlite3
 import tempfile
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -292,7 +292,7 @@ def _released(hospital: Hospital, file: BundleFile) -> bytes:
     key = released_key(json.loads(file.bundle.patient.raw), file.bundle.patient.full_url)
     identity = hashlib.sha256(key.encode()).digest()[:16]
     path = hospital.journal.database.folder / "intake.sqlite"
-    with sqlite3.connect(path) as journal:
+    with closing(sqlite3.connect(path)) as journal, journal:
         journal.executescript(RELEASED_TABLES)
         journal.execute("INSERT OR IGNORE INTO account VALUES (?, ?)", (identity, key))
         journal.execute("INSERT INTO import VALUES (?, ?, ?, 1)", (file.sha256[:16], file.sha256, identity))

@@ -153,7 +153,10 @@ def test_hashed_demographics_differ_exactly_where_the_plaintexts_do(
         expected.append(BIRTH_DATE)
     if {sex, sex_2} == {"male", "female"}:
         expected.append(SEX)
-    if not (_within(names, names_2) or _within(names_2, names)):
+    may_be_twins = all(
+        len(own[0]) > 1 and own[0] not in rest for own, rest in [(names, names_2), (names_2, names)]
+    )
+    if may_be_twins or not (_within(names, names_2) or _within(names_2, names)):
         expected.append(NAME)
     told = [person(who[-1], *who[:-1], born=when, sex=what) for who, when, what in (one, other)]
     assert differences(*told) == tuple(expected)

@@ -43,7 +43,7 @@ def with_places(bill: ClaimDocument) -> ClaimDocument:
         places = [sorted(map(place_name, item["locationCodeableConcept"].names())) for item in items]
         # The digits of a CMS code sort before any other system's name.
         lines = tuple(
-            PlacedLine(**dict(asdict(line), place=next(iter(names), "")))
+            replace(PlacedLine(**asdict(line)), place=next(iter(names), ""))
             for line, names in zip(bill.lines, places, strict=True)
         )
     except Refused, ValueError:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 import stat
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -124,7 +125,7 @@ async def test_introducing_a_gln_again_replaces_its_partner(database) -> None:
 
 
 async def test_a_newer_or_corrupt_inventory_file_is_rejected_and_left_unchanged(tmp_path: Path) -> None:
-    with sqlite3.connect(tmp_path / "newer") as file:
+    with closing(sqlite3.connect(tmp_path / "newer")) as file, file:
         file.execute(f"PRAGMA user_version = {VERSION_MAX + 1}")
     (tmp_path / "broken").write_bytes(b"no book at all" * 100)
     for name, code in (("newer", "codec.newer_version"), ("broken", "database.not_migrated")):

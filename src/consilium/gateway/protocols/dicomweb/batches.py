@@ -16,6 +16,7 @@ from consilium.formats.dicom.layout import Batch, BatchIndex, Details, Elements,
 from consilium.gateway.shared.files.reading import OpenContents
 from consilium.ledger.errors import Refused
 from consilium.runtime.cache import BoundedCache
+from consilium.runtime.shared_lookups import wait_shared
 
 CACHED_RECORDS_MAX: Final = 6
 """The number of decrypted records that are kept for viewers, which request one image after another."""
@@ -130,7 +131,7 @@ class BatchReader:
         task = self._cached_records.get(record)
         if task is None or (task.done() and task.exception()):
             task = self._cached_records[record] = asyncio.create_task(_fetch(record), name="gateway.images")
-        return await asyncio.shield(task)
+        return await wait_shared(task)
 
 
 def _cuts(extents: Sequence[Extent]) -> Iterator[tuple[_Record, int, int, int]]:

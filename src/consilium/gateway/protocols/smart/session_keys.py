@@ -28,6 +28,7 @@ from consilium.gateway.protocols.smart.store import Shift, Store
 from consilium.gateway.shared.state import locks
 from consilium.ledger.errors import Refused
 from consilium.runtime.cache import ExpiringCache
+from consilium.runtime.shared_lookups import wait_shared
 
 SHIFT_MS: Final = SESSION_MS_MAX - 5 * 60 * 1_000
 """The key lifetime. It is below the ledger's limit because block time may lag the local clock."""
@@ -81,7 +82,7 @@ class SessionKeyManager:
         )
         if not creation.done() and (wallet := await self._standby_wallet(practitioner)) is not None:
             return wallet
-        return await asyncio.shield(creation)
+        return await wait_shared(creation)
 
     def _forget_creation(self, key: tuple[bytes, int], creation: asyncio.Task[Shift]) -> None:
         del self._creations[key]
