@@ -85,7 +85,7 @@ def test_the_deterministic_core_may_not_import_io_time_or_randomness() -> None:
     assert banned | {"socket", "ssl", "structlog", "threading", "time", "uuid"} <= set(
         purity["forbidden_modules"]
     )
-    assert purity["ignore_imports"] == ["consilium.ledger.crypto -> nacl"]
+    assert purity["ignored_imports"] == ["consilium.ledger.crypto -> nacl"]
 
 
 @pytest.fixture

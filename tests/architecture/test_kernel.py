@@ -88,7 +88,7 @@ def test_the_import_rule_covers_the_kernel_and_forbids_every_package_that_is_not
     assert {name.removesuffix(".*") for name in RULE["source_modules"]} == {
         f"consilium.{name}" for name in KERNEL
     }
-    assert not {"allow_indirect_imports", "ignore_imports"} & RULE.keys()
+    assert not {"allow_indirect_imports", "ignored_imports"} & RULE.keys()
 
 
 def check_rule(project: Path, imports: dict[str, str]) -> subprocess.CompletedProcess[str]:
