@@ -140,7 +140,7 @@ def conda_packages(image_root: Path) -> list[Component]:
             package["name"],
             package["version"],
             package.get("license", ""),
-            _texts((prefix / "share/licenses" / folder_name).rglob("*")),
+            _texts(_conda_licence_files(prefix, folder_name, package["files"])),
             ("SHA-256", package["sha256"]),
             "conda-forge",
             frozenset(dependents[package["name"]]),
@@ -148,6 +148,12 @@ def conda_packages(image_root: Path) -> list[Component]:
         )
         for folder_name, package in packages.items()
     ]
+
+
+def _conda_licence_files(prefix: Path, folder_name: str, installed_files: Iterable[str]) -> Iterator[Path]:
+    """Yield the licences that `scripts/image` copied from a package's metadata, and those that it installed."""
+    yield from (prefix / "share/licenses" / folder_name).rglob("*")
+    yield from (prefix / name for name in installed_files if name.startswith("share/licenses/"))
 
 
 def _cpe(conda_name: str, version: str) -> str:

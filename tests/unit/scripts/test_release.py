@@ -99,9 +99,11 @@ def install_conda_package(image_root, name, version, depends=()):
     prefix, full_name = image_root / "opt/python", f"{name}-{version}-build_0"
     (prefix / "conda-meta").mkdir(parents=True, exist_ok=True)
     record = {"name": name, "version": version, "license": "MIT", "sha256": "ab" * 32, "depends": depends}
+    record["files"] = [f"share/licenses/{name}.exception"]
     (prefix / f"conda-meta/{full_name}.json").write_text(json.dumps(record))
     (prefix / "share/licenses" / full_name).mkdir(parents=True)
     (prefix / "share/licenses" / full_name / "terms.txt").write_text(f"The terms of {name}")
+    (prefix / record["files"][0]).write_text(f"The exception of {name}")
 
 
 def test_the_bill_and_the_notice_have_the_images_python_and_its_libraries(tmp_path):
@@ -116,7 +118,9 @@ def test_the_bill_and_the_notice_have_the_images_python_and_its_libraries(tmp_pa
     ]
     assert bill["components"][0]["cpe"] == "cpe:2.3:a:openssl:openssl:3.6.0:*:*:*:*:*:*:*"
     assert bill["components"][0]["hashes"] == [{"alg": "SHA-256", "content": "ab" * 32}]
-    assert "The terms of openssl" in materials.notice("1.0", components)
+    notice = materials.notice("1.0", components)
+    assert "The terms of openssl" in notice
+    assert "The exception of openssl" in notice
 
 
 def test_an_image_whose_python_is_unknown_gets_no_bill(tmp_path):
