@@ -6,20 +6,17 @@ import ca.uhn.hl7v2.HapiContext;
 import ca.uhn.hl7v2.app.Connection;
 import ca.uhn.hl7v2.model.Message;
 import ca.uhn.hl7v2.util.Terser;
-import java.util.concurrent.TimeUnit;
 
-public class HapiSender {
-  public static void main(String[] arguments) throws Exception {
-    try (HapiContext context = new DefaultHapiContext()) {
-      Connection connection = context.newClient("127.0.0.1", Integer.parseInt(arguments[0]), false);
-      connection.getInitiator().setTimeout(120, TimeUnit.SECONDS);
-      for (int index = 1; index < arguments.length; index++) {
-        Message reply = connection.getInitiator().sendAndReceive(context.getPipeParser().parse(arguments[index]));
-        Terser fields = new Terser(reply);
-        System.out.println(String.join(" ", reply.getName(), fields.get("/MSA-1"), fields.get("/MSA-2"), fields.get("/ERR-3")));
-      }
-      connection.close();
+void main(String[] arguments) throws Exception {
+  try (HapiContext context = new DefaultHapiContext()) {
+    Connection connection = context.newClient("127.0.0.1", Integer.parseInt(arguments[0]), false);
+    connection.getInitiator().setTimeout(120, TimeUnit.SECONDS);
+    for (int index = 1; index < arguments.length; index++) {
+      Message reply = connection.getInitiator().sendAndReceive(context.getPipeParser().parse(arguments[index]));
+      Terser fields = new Terser(reply);
+      IO.println(String.join(" ", reply.getName(), fields.get("/MSA-1"), fields.get("/MSA-2"), fields.get("/ERR-3")));
     }
-    System.exit(0);
+    connection.close();
   }
+  System.exit(0);
 }

@@ -7,8 +7,8 @@
   <version>0</version>
   <packaging>pom</packaging>
   <properties>
-    <hapi.fhir.version>8.4.0</hapi.fhir.version>
-    <hapi.hl7v2.version>2.5.1</hapi.hl7v2.version>
+    <hapi.fhir.version>9.0.0</hapi.fhir.version>
+    <hapi.hl7v2.version>2.6.0</hapi.hl7v2.version>
   </properties>
   <dependencies>
     <dependency>
@@ -49,12 +49,12 @@
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-api</artifactId>
-      <version>2.0.16</version>
+      <version>2.0.20</version>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-nop</artifactId>
-      <version>2.0.16</version>
+      <version>2.0.20</version>
     </dependency>
   </dependencies>
 </project>

@@ -33,6 +33,8 @@ SOURCE_ERRORS = {
     r"OIDs must be valid \((1\.2|1\.23|2\.8)\)": r"[A-Z]{3}[-_].*",
     # The table of identifier types has none of these codes.
     "v2-0203#(MRN|NHSNMBR|WEST)'": "MDM-T02-03|PC1-Problem-Update-v2.3.1",
+    # US Core's list of states has neither of these codes.
+    r"usps\.com/#(NES|AA)\"": "ADT04-23|OUL-R22-02|OUL-R23-01|OUL-R24-01",
     # A vital sign has no time.
     "vs-1": "OML-O21-01",
     # A blood pressure and a height have no unit.

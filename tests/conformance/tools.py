@@ -23,9 +23,10 @@ from scripts.tooling.distribution import portal_build
 
 HERE = Path(__file__).parent
 INSTALL_TIMEOUT_S = 600
-COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
-COPY_ARTIFACT = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy"
-KEYCLOAK_VERSION = "26.4.7"
+JAVA_RELEASE = "25"
+COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"
+COPY_ARTIFACT = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy"
+KEYCLOAK_VERSION = "26.7.3"
 FHIR_PACKAGES = {
     "hl7.fhir.uv.ips@2.0.0": (
         "4PWToJ9b1FgXsm9DIvHiU6HO9Z5m75jxk0e0MXOmhFlf2m2slk/d6RoiSYIChKJlvmtJ7GbRftt7PphlwmZcbQ==",
@@ -44,12 +45,11 @@ EXAMPLE_PACKAGES = {
     ),
 }
 """The package of HL7's examples with its digest, and the examples that the tests of care plans apply."""
-OHIF_PACKAGE = "@ohif/app@3.12.0"
-OHIF_DIGEST = "D+SyPEOhW7E+P+ZfzFO1C3n8qwTfKSXExNEt2DPB5QHoLjSnUVTqEE+xaWX2B9p53boJfKWEM4b4SIVmz0qmOA=="
+OHIF_PACKAGE = "@ohif/app@3.14.1"
+OHIF_DIGEST = "B5b+CpmzK6TJ9iMCk7D0+sEYgVMg05F/NXyQ69tC/IJtaalkqjCvKUJX8diR5E9G/iWDLBP/yFT8DtrnIFyO/A=="
 JVM_FLAGS = (
     *("-XX:TieredStopAtLevel=1", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"),
-    *("-XX:+UseSerialGC", "-Xms1500m", "-Xmn300m", "-Xmx3g", "-XX:MetaspaceSize=512m"),
-    *("-Xss4m", "-Dfile.encoding=UTF-8"),
+    *("-XX:+UseSerialGC", "-Xms1500m", "-Xmn300m", "-Xmx3g", "-XX:MetaspaceSize=512m", "-Xss4m"),
 )
 """The programs are short-lived, so the optimising compiler would cost more than it saves. Their libraries are pinned
 and need no verification. The heap starts large, because the JVM runs a full collection each time that it grows.
@@ -63,12 +63,13 @@ class InstallationError(Exception):
 def missing_java() -> str:
     """Return a message if the Java toolchain is incomplete, and "" otherwise."""
     missing = [name for name in ("java", "javac", "mvn") if shutil.which(name) is None]
-    return f"PATH has no {', '.join(missing)}. Install JDK 17 or later, and Maven." if missing else ""
+    return f"PATH has no {', '.join(missing)}. Install JDK {JAVA_RELEASE} and Maven 3.10." if missing else ""
 
 
 def java_command(source: Path, *arguments: object) -> list[str]:
     """Return the command that runs a single-file Java program with the libraries of pom.xml."""
-    return ["java", *JVM_FLAGS, "-cp", f"{java_libraries()}/*", str(source), *map(str, arguments)]
+    options = ("--source", JAVA_RELEASE, "-cp", f"{java_libraries()}/*")
+    return ["java", *JVM_FLAGS, *options, str(source), *map(str, arguments)]
 
 
 def java_libraries() -> Path:
@@ -103,7 +104,7 @@ def node_modules() -> Path:
     def install(folder: Path) -> None:
         for name in ("package.json", "package-lock.json"):
             shutil.copy(HERE / name, folder)
-        _npm(folder, "ci", "--ignore-scripts")
+        _npm(folder, "ci", "--ignore-scripts", "--no-engine-strict")
 
     return _cached("npm", (HERE / "package-lock.json").read_bytes(), install) / "node_modules"
 

@@ -57,8 +57,14 @@ OBSERVATIONS_BY_CATEGORY = {
 UNCHECKED = re.compile(
     r"cts\.nlm\.nih\.gov|omb-(race|ethnicity)-category|detailed-(race|ethnicity)|documentreference-type"
     r"|could not be found: http://loinc.org"
+    r"|^DocumentReference\.type: CodeSystem is unknown and can't be validated: http://loinc\.org "
+    r"|CodeSystem is unknown and can't be validated: urn:oid:2\.16\.840\.1\.113883\.6\.238 "
+    r"|Unknown code 'http://terminology\.hl7\.org/CodeSystem/v3-ActCode#VIP'"
 )
-"""Matches the errors about value sets that need VSAC or LOINC, which the validator does not have offline."""
+"""Matches the errors about terminology that the validator lacks offline: VSAC, LOINC and the CDC's race codes.
+
+The security label `VIP` is in HL7's current ActCode system, but not in the older copy that R4 includes.
+"""
 
 
 def unpack_definitions(package, folder):

@@ -19,7 +19,7 @@ from scripts.tooling.benchmark import postgresql, probe
 from scripts.tooling.benchmark.fhir_load import Server
 
 SOURCES: Final = Path(__file__).with_name("hapi_server")
-CLASS_PATH_GOAL: Final = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:build-classpath"
+CLASS_PATH_GOAL: Final = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath"
 JAVA_OPTIONS: Final = (
     "-Xms2g",
     "-Xmx2g",
@@ -33,7 +33,7 @@ def missing() -> str | None:
     """Return why HAPI cannot run here, or None if it can."""
     for program in ("java", "javac", "mvn"):
         if shutil.which(program) is None:
-            return f"HAPI needs Java 17 and Maven, but `{program}` is not on PATH"
+            return f"HAPI needs Java 25 and Maven 3.10, but `{program}` is not on PATH"
     return postgresql.missing()
 
 
@@ -84,7 +84,7 @@ def _build() -> str:
     if not is_built or not all(map(os.path.exists, packages_file.read_text("utf-8").split(os.pathsep))):
         folder.mkdir(parents=True, exist_ok=True)
         _run("mvn", "-B", "-q", "-f", str(project), CLASS_PATH_GOAL, f"-Dmdep.outputFile={packages_file}")
-        _run("javac", "-proc:none", "-cp", packages_file.read_text("utf-8"), "-d", str(folder), str(source))
+        _run("javac", "--release=25", "-cp", packages_file.read_text("utf-8"), "-d", str(folder), str(source))
     return f"{folder}{os.pathsep}{packages_file.read_text('utf-8')}"
 
 
