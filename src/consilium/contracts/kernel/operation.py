@@ -22,13 +22,14 @@ from consilium.contracts.kernel.weights import ORDINARY
 from consilium.ledger import codec
 from consilium.ledger.errors import InvariantBroken, Refusal as Refusal, Refused, declared as declared
 from consilium.ledger.execution import EVENT_BYTES_MAX, EVENT_SUBJECTS_MAX, OperationContext
+from consilium.ledger.released_enum import ReleasedEnumType
 from consilium.ledger.state import Overlay, StateReader
 from consilium.ledger.weight import Weight
 
 DECODE_CACHE_MAX: Final = 2_048
 
 
-class Rank(IntEnum):
+class Rank(IntEnum, metaclass=ReleasedEnumType):
     """An operation's execution order within a block. Revocations run before operations that use permissions."""
 
     TAKES_RIGHTS = 0
@@ -36,7 +37,7 @@ class Rank(IntEnum):
     USES_RIGHTS = 2
 
 
-class Quota(IntEnum):
+class Quota(IntEnum, metaclass=ReleasedEnumType):
     """How an operation is treated once its sender reaches the state growth quota (`network.quotas`)."""
 
     ORDINARY = 0

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from enum import Enum
 
+from consilium.ledger.released_enum import ReleasedEnumType
 
-class Truth(Enum):
+
+class Truth(Enum, metaclass=ReleasedEnumType):
     """Yes, no or unknown, with Kleene's `&`, `|` and `~`. Test it with `is`; `bool()` raises TypeError."""
 
     YES = "yes"
