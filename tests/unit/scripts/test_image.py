@@ -57,4 +57,6 @@ def test_the_image_script_rejects_an_unknown_option(tmp_path: Path, arguments: t
 def test_the_image_scripts_help_lists_every_option(tmp_path: Path) -> None:
     done = _run(tmp_path, "--help")
     assert done.returncode == 0
-    assert all(name in done.stdout for name in ("--base", "--rust", "--tag", "--isolation", "Status 3"))
+    assert all(
+        name in done.stdout for name in ("--base", "--rust", "--suite", "--tag", "--isolation", "Status 3")
+    )
