@@ -133,13 +133,8 @@ class ApprovalFlow:
             raise InvalidRequestError(
                 "The application was opened in another browser, or this browser blocks cookies."
             )
-        grant, respond = (
-            await self._validate_request(pending_request),
-            self._server.create_authorization_response,
-        )
-        return await self._server.transact(
-            lambda: respond(grant.request, grant_user=pending_request.login, grant=grant)
-        )
+        grant = await self._validate_request(pending_request)
+        return await self._server.transact(lambda: self._server.decide(grant, pending_request.login))
 
     async def _login(self, request_id: str, approval: Approval) -> Login:
         if not is_same(approval.endpoint, self._server.place.fhir):

@@ -5,7 +5,6 @@ Source: SMART App Launch 2.2.0, client-confidential-asymmetric.html; RFC 7523.
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
@@ -14,7 +13,6 @@ from authlib.oauth2.rfc6749 import (
 )
 from authlib.oauth2.rfc7523 import JWTBearerClientAssertion
 from joserfc.errors import JoseError
-from joserfc.jwk import KeySet
 
 from consilium.formats import signed_tokens
 from consilium.gateway.protocols.smart.clients import KEY_METHOD, AuthlibClient
@@ -27,9 +25,6 @@ ASSERTION_S_MAX: Final = 300
 LEEWAY_S: Final = 60
 JTI_CHARS_MAX: Final = 256
 ALGORITHMS: Final = ("RS384", "ES384")
-
-# Authlib 1.10 deprecates this method, but 1.9 has no replacement. pyproject.toml excludes 1.11, which drops it.
-warnings.filterwarnings("ignore", "'Assertion.resolve_client_public_key' is deprecated", DeprecationWarning)
 
 
 class Assertion(JWTBearerClientAssertion):
@@ -53,16 +48,15 @@ class Assertion(JWTBearerClientAssertion):
             raise InvalidClientError(sanitise_description(error.description or str(error))) from None
         return client
 
-    def resolve_client_public_key(self, client: AuthlibClient) -> KeySet:
-        """Return the client's keys, which were fetched before Authlib was called."""
+    def process_assertion_claims(self, assertion: str, resolve_key: object) -> Any:
+        """Verify the assertion with RS384 or ES384 and return its claims.
+
+        This uses the keys that were fetched before Authlib was called, because Authlib's resolver also accepts secrets.
+        """
         if self._keys is None:
             raise InvalidClientError("The application is registered without a key.")
-        return self._keys
-
-    def process_assertion_claims(self, assertion: str, resolve_key: KeySet) -> Any:
-        """Verify the assertion with RS384 or ES384 and return its claims."""
         try:
-            token = signed_tokens.verify(assertion, resolve_key, ALGORITHMS)
+            token = signed_tokens.verify(assertion, self._keys, ALGORITHMS)
         except signed_tokens.INVALID as error:
             message = (
                 f"The assertion is not signed with {' or '.join(ALGORITHMS)} by a registered key: {error}"

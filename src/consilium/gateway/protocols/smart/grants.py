@@ -5,7 +5,6 @@ Source: SMART App Launch 2.2.0, app-launch.html, backend-services.html; RFC 7636
 
 from __future__ import annotations
 
-import warnings
 from typing import Any, Final
 
 from authlib.oauth2.rfc6749 import (
@@ -157,10 +156,6 @@ class ServiceGrant(ClientCredentialsGrant):
     TOKEN_ENDPOINT_AUTH_METHODS: Final = (KEY_METHOD,)
 
 
-# Authlib 1.10 deprecates this method, but 1.9 has no replacement. pyproject.toml excludes 1.11, which drops it.
-warnings.filterwarnings("ignore", "'resolve_client_private_key' is deprecated", DeprecationWarning)
-
-
 class IdToken(OpenIDCode):
     """Issues ID tokens to applications that request `openid`."""
 
@@ -179,8 +174,11 @@ class IdToken(OpenIDCode):
     def get_encode_header(self, client: AuthlibClient) -> dict[str, str]:
         return {"alg": ID_TOKEN_ALGORITHM, "kid": self._signing_key.kid or ""}
 
-    def resolve_client_private_key(self, client: AuthlibClient) -> RSAKey:
+    def resolve_jwks(self) -> RSAKey:
         return self._signing_key
+
+    def validate_openid_redirect_uri(self, grant: CodeGrant, client: AuthlibClient) -> None:
+        """Do nothing. As in earlier releases, an application may omit its registered redirect URI."""
 
     def get_compatible_claims(self, request: Request) -> dict[str, Any]:
         now_s = int(wall_s())
@@ -191,5 +189,5 @@ class IdToken(OpenIDCode):
             "exp": now_s + ACCESS_S,
         }
 
-    def generate_user_info(self, user: Login, scope: str) -> dict[str, str]:
+    def generate_user_info(self, user: Login, scope: str, claims: object) -> dict[str, str]:
         return self._urls.user_claims(user, scope)

@@ -11,8 +11,7 @@ import secrets
 from typing import Final, NamedTuple
 
 from authlib.common.urls import add_params_to_uri
-from authlib.consts import default_json_headers
-from authlib.oauth2.rfc6749 import InvalidRequestError, TokenEndpoint, UnauthorizedClientError
+from authlib.oauth2.rfc6749 import InvalidRequestError, JsonResponse, TokenEndpoint, UnauthorizedClientError
 
 from consilium.gateway.protocols.smart.clients import CONFIDENTIAL_METHODS
 from consilium.gateway.protocols.smart.encounters import find_encounter
@@ -75,4 +74,4 @@ class LaunchEndpoint(TokenEndpoint):
         url = add_params_to_uri(
             launched_app.client.launch, [("iss", self.server.place.fhir), ("launch", launch_token)]
         )
-        return 200, {"launch": launch_token, "url": url, "expires_in": LAUNCH_S}, default_json_headers
+        return JsonResponse({"launch": launch_token, "url": url, "expires_in": LAUNCH_S})

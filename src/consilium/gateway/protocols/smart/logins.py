@@ -305,8 +305,7 @@ class Logins:
 
     async def _issue_code(self, pending_login: _Pending, login: Login) -> OAuthResponse:
         grant = await self._consent_grant(pending_login.parameters)
-        respond = self._server.create_authorization_response
-        return await self._server.transact(lambda: respond(grant.request, grant_user=login, grant=grant))
+        return await self._server.transact(lambda: self._server.decide(grant, login))
 
     async def _take_pending(self, secret: str, browser_cookie: str) -> _Pending:
         pending_login = await self._database.query(self._pending_logins.find, secret)

@@ -72,9 +72,9 @@ class Code:
         """Return the OpenID Connect nonce, if any."""
         return self.nonce
 
-    def get_auth_time(self) -> int:
-        """Return the time at which the user authenticated, in seconds since 1970, or 0 if it is unknown."""
-        return self.login.since_s
+    def get_auth_time(self) -> int | None:
+        """Return when the user authenticated, or None if the identity provider did not say."""
+        return self.login.since_s or None
 
     def get_acr(self) -> None:
         """Return None. Only the identity provider knows the authentication context."""
@@ -100,6 +100,10 @@ class AuthlibToken:
     def is_expired(self) -> bool:
         """Return False, because the store never returns expired tokens."""
         return False
+
+    def is_refresh_token_active(self) -> bool:
+        """Return whether this refresh token is still unused."""
+        return not self.token.used
 
     def is_revoked(self) -> bool:
         """Return whether this is a refresh token that has been used."""

@@ -13,7 +13,6 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol
-from urllib.parse import quote
 
 import aiohttp
 from authlib.oauth2.auth import ClientAuth
@@ -333,8 +332,7 @@ class OpenIdProvider:
         methods = metadata.get("token_endpoint_auth_methods_supported")
         if isinstance(methods, list) and POST_METHOD in methods and BASIC_METHOD not in methods:
             return ClientAuth(self._client_id, self._client_secret, POST_METHOD)
-        # OAuth requires form encoding inside the Basic credentials, and Authlib does not apply it.
-        return ClientAuth(quote(self._client_id, safe=""), quote(self._client_secret, safe=""), BASIC_METHOD)
+        return ClientAuth(self._client_id, self._client_secret, BASIC_METHOD)
 
     async def _add_user_info(self, claims: Mapping[str, Any], tokens: Mapping[str, Any]) -> Mapping[str, Any]:
         """Add the user's claim and name from UserInfo if the ID token lacks them, as is usual in the code flow."""

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from authlib.oauth2 import OAuth2Error
 from authlib.oauth2.rfc6749 import AuthorizationServer, InvalidClientError
+from authlib.oidc.core import AuthorizationSessionMixin
 from joserfc.jwk import RSAKey
 
 from consilium.gateway.protocols.smart import client_authentication, scopes
@@ -51,8 +52,18 @@ CODES_MAX: Final = 10_000
 TOKEN_BYTES: Final = 32
 
 
+class _NoSession(AuthorizationSessionMixin):
+    """The gateway remembers no login. Each request needs a new one, and `logins.py` checks its age."""
+
+    def get_user(self) -> None:
+        return None
+
+
 class Server(AuthorizationServer):
     """The OAuth authorisation server. `signing` is the key that signs ID tokens. The constructor does blocking I/O."""
+
+    defer_anonymous_errors = False
+    """A bad request is refused at once, and not after the user has logged in at the identity provider."""
 
     def __init__(
         self,
@@ -92,6 +103,18 @@ class Server(AuthorizationServer):
 
         return await self.store.database.run(run)
 
+    def get_consent_grant(self, request: Request) -> Any:
+        """Validate an authorisation request, and return its grant. Raises OAuth2Error."""
+        return super().get_consent_grant(request, session=_NoSession())
+
+    def decide(self, grant: Any, login: Login | None) -> OAuthResponse:
+        """Return the redirect with a code for this login, or with `access_denied`. Call this within `transact`."""
+        grant.request.user = login
+        response: OAuthResponse = self.create_authorization_response(
+            grant.request, grant_user=login, grant=grant
+        )
+        return response
+
     def query_client(self, client_id: str) -> AuthlibClient | None:
         """Return a registered client, or None."""
         client = self._clients.find(client_id)
@@ -121,7 +144,7 @@ class Server(AuthorizationServer):
         scope: str | None = None,
         expires_in: int | None = None,
         include_refresh_token: bool = True,
-        request: object = None,  # Authlib 1.10 warns if the method does not accept it.
+        request: object = None,
     ) -> dict[str, Any]:
         """Generate a random access token, and a refresh token if online or offline access was granted."""
         granted_scope = client.get_allowed_scope(scope)
@@ -165,7 +188,7 @@ class Server(AuthorizationServer):
         return request
 
     def handle_response(self, status: int, body: Any, headers: list[tuple[str, str]]) -> OAuthResponse:
-        """Wrap Authlib's response in an `OAuthResponse`. A redirect stays 302, although Authlib 1.10 sends 303."""
+        """Wrap Authlib's response in an `OAuthResponse`. A redirect stays 302, although Authlib sends 303."""
         return OAuthResponse(302 if status == 303 else status, body, tuple(headers))
 
     def handle_error_response(self, request: Request | None, error: OAuth2Error) -> OAuthResponse:

@@ -387,3 +387,16 @@ async def test_a_user_who_is_removed_during_the_login_receives_no_token(north) -
     assert Store(north.database, north.care.node.clock.now_ms).forget_person("grace")
     status, error = await north.exchange(found)
     assert (status, error["error"]) == (400, "invalid_grant")
+
+
+async def test_an_application_may_omit_its_registered_redirect_uri(north):
+    found = await north.authorize(scope="openid user/*.rs", redirect_uri=None)
+    status, tokens = await north.exchange(found)
+    assert (status, "id_token" in tokens) == (200, True)
+
+
+async def test_an_id_token_hint_admits_only_the_user_whom_it_names(north):
+    hint = (await north.login(scope="openid user/*.rs"))["id_token"]
+    assert "id_token" in await north.login(scope="openid user/*.rs", id_token_hint=hint)
+    north.provider.subject = "alan"
+    assert (await north.authorize(scope="openid user/*.rs", id_token_hint=hint)).error == "login_required"
