@@ -28,3 +28,10 @@ def test_the_image_has_the_client_for_object_stores() -> None:
     recipe = (PROJECT / "Dockerfile").read_text("utf-8")
     (lock,) = re.findall(r"/opt/consilium/bin/pip install --require-hashes -r (\S+)", recipe)
     assert re.search(r"^aiobotocore==", (PROJECT / lock).read_text("utf-8"), re.M)
+
+
+def test_only_intel_macs_get_the_cryptography_that_receives_no_fixes() -> None:
+    for lock in ("run.lock", "image.lock", "dev.lock"):
+        text = (PROJECT / "requirements" / lock).read_text("utf-8")
+        markers = re.findall(r"^cryptography==48\S*(.*) \\$", text, re.M)
+        assert markers == [" ; platform_machine == 'x86_64' and sys_platform == 'darwin'"]
