@@ -127,3 +127,14 @@ async def test_the_last_line_of_standard_input_is_read_without_a_newline(tmp_pat
     async with home(tmp_path) as at:
         assert (await take(at, line(1) + b"\n\nx\n" + line(2))).value["kept"] == 2
         assert "malformed" in capsys.readouterr().err
+
+
+@pytest.mark.integration
+async def test_the_listener_stops_while_a_sender_is_connected(tmp_path: Path) -> None:
+    async with home(tmp_path) as at, asyncio.timeout(10):
+        async with serving(at.gateway, 0, UTC, Tally()) as port:
+            reader, writer = await asyncio.open_connection(HOST, port)
+            writer.write(line(1) + b"\n")
+            assert json.loads(await reader.readline()) == {"kept": 1}
+        assert await reader.read() == b""
+        writer.close()

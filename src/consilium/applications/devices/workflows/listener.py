@@ -130,7 +130,10 @@ async def serving(gateway: Gateway, port: int, zone: tzinfo, tally: Tally) -> As
         reason = "it is already in use" if error.errno == errno.EADDRINUSE else os.strerror(error.errno or 0)
         raise Refused("cli.bad_value", f"port {port}: {reason}") from None
     async with server:
-        yield server.sockets[0].getsockname()[1]
+        try:
+            yield server.sockets[0].getsockname()[1]
+        finally:
+            server.abort_clients()  # The server would otherwise wait until every sender disconnects.
 
 
 async def _serve_connection(
