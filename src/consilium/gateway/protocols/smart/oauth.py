@@ -101,10 +101,6 @@ class AuthlibToken:
         """Return False, because the store never returns expired tokens."""
         return False
 
-    def is_refresh_token_active(self) -> bool:
-        """Return whether this refresh token is still unused."""
-        return not self.token.used
-
     def is_revoked(self) -> bool:
         """Return whether this is a refresh token that has been used."""
         return self.token.used

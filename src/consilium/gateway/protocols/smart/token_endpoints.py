@@ -21,6 +21,10 @@ from consilium.gateway.protocols.smart.store import ACCESS
 class Introspection(IntrospectionEndpoint):
     CLIENT_AUTH_METHODS: Final = (*CONFIDENTIAL_METHODS, BEARER_METHOD, PUBLIC_METHOD)
 
+    def search_token(self, request: Request) -> AuthlibToken | None:
+        """Ignore `token_type_hint`. Authlib would trust it, and omit `exp` or hide the token from other clients."""
+        return self.query_token(request.form["token"], None)
+
     def query_token(self, token_string: str, token_type_hint: str | None) -> AuthlibToken | None:
         stored_token = self.server.store.token(token_string)
         return None if stored_token is None else AuthlibToken(stored_token)

@@ -254,6 +254,18 @@ async def test_only_the_owner_or_a_permitted_client_can_introspect_a_token(north
     assert told["active"]
 
 
+@pytest.mark.parametrize("kind", ["access_token", "refresh_token"])
+async def test_a_token_type_hint_does_not_change_an_introspection(north, service, kind) -> None:
+    token = (await north.login(scope="offline_access user/*.rs"))[kind]
+    north.clients.add(Client("proxy", "Proxy", (BACK,), jwks=jwks(EC), checks=True))
+    _, expected = await north.post("introspect", token=token, client_id="app")
+    assert expected.keys() >= {"exp", "scope"}
+    for hint in ("access_token", "refresh_token"):
+        for credentials in ({"client_id": "app"}, north.assertion("proxy")):
+            _, answer = await north.post("introspect", token=token, token_type_hint=hint, **credentials)
+            assert answer == expected
+
+
 async def test_a_client_cannot_revoke_another_clients_tokens(north, service) -> None:
     tokens = await north.login()
     status, told = await north.post("revoke", token=tokens["access_token"], **north.assertion("nightly"))
