@@ -47,7 +47,10 @@ def said_in(payload: bytes) -> Digest:
     narrative = content_fields.get("text")
     if isinstance(narrative, dict) and narrative.get("status") == "generated":
         del content_fields["text"]
-    return _CONTENT_TAG.digest(in_one_form(content_fields).encode())
+    try:
+        return _CONTENT_TAG.digest(in_one_form(content_fields).encode())
+    except RecursionError:  # Encoding needs more stack than decoding.
+        return _CONTENT_TAG.digest(payload)
 
 
 def as_written(number: str) -> dict[str, str]:

@@ -25,7 +25,7 @@ import msgspec
 from consilium.client.documents.listings import FileFacts, facts_of, parse_object
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM, did_of_identity
-from consilium.formats.fhir.strict_json import read_json
+from consilium.formats.fhir.strict_json import check_shape, read_json
 from consilium.formats.fhir.urn_targets import UrnTargets
 from consilium.gateway.shared.charts.chart import Entry
 from consilium.gateway.shared.charts.file_entries import file_documents
@@ -68,6 +68,8 @@ IDENTIFIED: Final = frozenset(
     {"Device", "HealthcareService", "Location", "Organization", "Practitioner", "PractitionerRole"}
 )
 """Types that can be referenced by identifier, as in `Practitioner?identifier=system|value`."""
+RECORD_DEPTH_MAX: Final = 500
+"""A record that nests deeper is served as a Binary. Its author can write anything, and readers recurse over it."""
 
 _REFERENCE_MEMBER: Final = re.compile(rb'("(?:reference|url)"\s*:\s*)("(?:[^"\\]|\\.)*")')
 """Matches a `reference` or `url` member. It cannot match inside a string, in which the quotes would be escaped."""
@@ -177,7 +179,9 @@ def _parse_record(record: ChartRecord) -> _Part:
     try:
         members = _members.decode(record.payload)
         resource_type = msgspec.json.decode(members["resourceType"])
-    except msgspec.DecodeError, UnicodeDecodeError, KeyError, RecursionError:
+        if record.payload.count(b"{") + record.payload.count(b"[") > RECORD_DEPTH_MAX:  # Counting is faster.
+            check_shape(record.payload, RECORD_DEPTH_MAX, len(record.payload))
+    except msgspec.DecodeError, UnicodeDecodeError, KeyError, RecursionError, Refused:
         return _Part(record, _binary(record), "Binary")
     if record.is_patient_supplied and not (
         (resource_type in PATIENT_SUPPLIED_TYPES or (record.is_listed and resource_type == "Binary"))

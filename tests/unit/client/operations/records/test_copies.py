@@ -64,3 +64,8 @@ async def test_a_letter_recorded_by_two_hospitals_is_detected_as_a_duplicate() -
         found = await copies.copies(care.patient, dict(made))
     # What one author has twice stays two; the other hospital's is a copy of the first.
     assert found == {made[2][0]: made[0][0]}
+
+
+def test_a_resource_of_any_depth_has_a_digest() -> None:
+    for depth in range(1_000, 60_000, 7_000):
+        assert said_in(b'{"resourceType":"Basic","a":' + b'{"a":' * depth + b"1" + b"}" * (depth + 1))

@@ -242,3 +242,15 @@ def test_a_repeated_order_keeps_its_drug_when_the_urn_is_reused_later() -> None:
     assert reference == f"Medication/{warfarin.record.hex()}"
     in_one_bundle = arranged(warfarin, amoxicillin, written(order, bundles=(b"1",)))
     assert in_one_bundle[-1]["medicationReference"]["reference"] == urn
+
+
+def test_a_record_that_nests_too_deeply_is_served_as_a_binary() -> None:
+    def served_type(content: str) -> str:
+        payload = f'{{"resourceType":"Condition","note":{content}}}'.encode()
+        record = ChartRecord(record_id("deep"), HOSPITAL, 1_000, payload, "Condition")
+        return assemble_chart(CHAIN, PATIENT, CLINIC, [record]).entries[-1].type
+
+    assert served_type("[" * 400 + "]" * 400) == "Condition"
+    assert served_type(json.dumps([{"text": "[" * 2_000}] + [{}] * 2_000)) == "Condition"
+    for depth in (1_200, 40_000):
+        assert served_type("[" * depth + "]" * depth) == "Binary"
