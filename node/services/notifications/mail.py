@@ -78,6 +78,8 @@ def send(
         return Attempt(
             Outcome.RETRY, f"SMTP {error.smtp_code}"
         )  # The operator can repair a login or a relay rule.
+    except ssl.SSLCertVerificationError as error:
+        return Attempt(Outcome.RETRY, f"the server's TLS certificate was rejected: {error.verify_message}")
     except OSError as error:
         return Attempt(Outcome.RETRY, type(error).__name__)
     except Refused as refusal:

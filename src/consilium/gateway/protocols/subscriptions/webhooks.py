@@ -107,6 +107,9 @@ class WebhookClient:
                 )
             except aiohttp.ClientHttpProxyError as error:
                 return f"The institution's proxy refused the connection with status {error.status}."
+            except aiohttp.ClientConnectorCertificateError as error:
+                reason = getattr(error.certificate_error, "verify_message", "")
+                return f"The webhook's TLS certificate was rejected: {reason.rstrip('.')}."
             except aiohttp.ClientConnectorError, socket.gaierror:
                 return "The webhook cannot be reached."
             except (aiohttp.ClientError, OSError, ValueError) as error:

@@ -105,7 +105,7 @@ async def test_a_proxy_is_given_only_the_checked_address(tmp_path):
             await hooks.close()
     assert results[0] == ""
     assert "resolves to an address inside" in results[1]
-    assert results[2] == "The webhook cannot be reached."  # The certificate is not for this name.
+    assert results[2].startswith("The webhook's TLS certificate was rejected: Hostname mismatch")
     assert service.tunnels == ["10.20.0.5:443"] * 2
     assert [(request.host, request.path) for request in service.requests] == [(HOST, "/hook")]
 

@@ -447,7 +447,7 @@ async def test_the_smtp_password_is_sent_only_to_a_verified_server(tmp_path):
         logins.append((given.login, given.password))
         return AuthResult(success=True)
 
-    outcomes = []
+    attempts = []
     for context, authority in ((None, certificate), (tls, ""), (tls, certificate)):
         async with notification_servers(tls_context=context, authenticator=authenticate) as servers:
             secure = {"smtp_security": "starttls", "smtp_user": "portal", "smtp_ca_file": authority}
@@ -455,6 +455,7 @@ async def test_the_smtp_password_is_sent_only_to_a_verified_server(tmp_path):
                 NotificationsSection(**servers.settings | secure),
                 messages.news("en", is_urgent=False),
             )
-            outcomes.append((await asyncio.to_thread(mail.send, section, tmp_path, ADDRESS, message))[0])
-    assert outcomes == [Outcome.RETRY, Outcome.RETRY, Outcome.SENT]
+            attempts.append(await asyncio.to_thread(mail.send, section, tmp_path, ADDRESS, message))
+    assert [attempt.outcome for attempt in attempts] == [Outcome.RETRY, Outcome.RETRY, Outcome.SENT]
+    assert attempts[1].reason == "the server's TLS certificate was rejected: self-signed certificate"
     assert logins == [(b"portal", b"letmein")]
