@@ -91,7 +91,14 @@ def virtual_time() -> Iterator[None]:
     wrap_future = asyncio.wrap_future
 
     def wrap_and_hold(future: Any, *, loop: asyncio.AbstractEventLoop | None = None) -> asyncio.Future[Any]:
-        wrapped_future = wrap_future(future, loop=loop)
+        # If asyncio sees that the loop is running, it takes a finished thread's result without yielding. The order of
+        # tasks would then depend on the speed of threads.
+        running_loop = asyncio._get_running_loop()
+        asyncio._set_running_loop(None)
+        try:
+            wrapped_future = wrap_future(future, loop=loop or running_loop)
+        finally:
+            asyncio._set_running_loop(running_loop)
         owner_loop = wrapped_future.get_loop()
         if isinstance(owner_loop, VirtualTimeLoop) and wrapped_future is not future:
             owner_loop.hold_for(future)  # The thread keeps working if its caller is cancelled.

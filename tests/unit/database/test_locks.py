@@ -21,10 +21,13 @@ async def test_a_named_lock_excludes_other_holders_but_no_transaction(database):
             pass
 
 
-async def test_a_cancelled_waiter_does_not_keep_the_lock(database):
+async def test_a_cancelled_waiter_does_not_keep_the_lock(database, monkeypatch):
+    try_lock, cancelled = database.backend.try_lock, threading.Event()
+    monkeypatch.setattr(database.backend, "try_lock", lambda name: cancelled.wait() and try_lock(name))
     waiter = asyncio.create_task(database.exclusive("first", 60).__aenter__())
     await asyncio.sleep(0)
     waiter.cancel()
+    cancelled.set()
     with pytest.raises(asyncio.CancelledError):
         await waiter
     async with database.exclusive("first", 60):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -82,3 +83,11 @@ async def test_timers_still_fire_after_a_year() -> None:
     await asyncio.sleep(365 * DAY_S)
     await asyncio.sleep(0.5)
     assert monotonic_s() - START_S == 365 * DAY_S + 0.5
+
+
+async def test_waiting_for_a_finished_thread_lets_other_tasks_run():
+    finished, calls = concurrent.futures.Future(), []
+    finished.set_result(None)
+    asyncio.get_running_loop().call_soon(calls.append, "other task")
+    await asyncio.wrap_future(finished)
+    assert calls == ["other task"]

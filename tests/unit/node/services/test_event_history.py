@@ -197,7 +197,7 @@ async def test_one_of_three_validators_is_not_believed_alone(network):
 
 
 async def test_a_slow_validator_serves_only_one_page(network):
-    slow_node, _ = (network.add(key) for key in network.validator_keys[:2])
+    slow_node, other_node = (network.add(key) for key in network.validator_keys[:2])
     answer, downloads = slow_node._answer, []
 
     async def answer_slowly(peer, request):
@@ -206,7 +206,11 @@ async def test_a_slow_validator_serves_only_one_page(network):
             await asyncio.sleep(9)
         return await answer(peer, request)
 
-    slow_node._requests._handler = answer_slowly
+    async def answer_second(peer, request):
+        await asyncio.sleep(0.1)  # The newcomer first downloads from the validator whose digest came first.
+        return await other_node._answer(peer, request)
+
+    slow_node._requests._handler, other_node._requests._handler = answer_slowly, answer_second
     await network.fetch()
     network.check_complete()
     assert len(downloads) == 1
