@@ -87,7 +87,9 @@ def save_files(writer: PackWriter, config: Config, owners: Owners, baseline: Bas
         path.relative_to(folder): path for path in _walk(folder, visited_folders, set(excluded_paths))
     }
     paths_by_name |= {
-        Path(EXTERNAL_FOLDER, key): path for key, path in external_files(config).items() if path.is_file()
+        Path(EXTERNAL_FOLDER, key): path
+        for key, path in external_files(config).items()
+        if files.exists(path) and path.is_file()
     }
     earlier_statuses, baseline.files = baseline.files, {}
 
@@ -162,7 +164,7 @@ def _walk(folder: Path, visited_folders: set[Path], excluded_paths: set[Path]) -
     """Yield the regular files below a folder. It follows symbolic links, and enters each folder once."""
     for name in sorted(files.names_in(folder)):
         path = folder / name
-        if path in excluded_paths or name in files.NAMES_OF_DISKS:
+        if path in excluded_paths or name in files.NAMES_OF_DISKS or not files.exists(path):
             continue
         if path.is_dir():
             if path.resolve() not in visited_folders:

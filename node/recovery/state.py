@@ -16,7 +16,7 @@ from consilium.consensus.generations import RecoveryPlan
 from consilium.consensus.recovery import RECOVERY_BYTES_MAX, Recovery
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import read_bounded, write_atomically
+from consilium.runtime.files import exists, read_bounded, write_atomically
 
 FILE: Final = "quorum-recovery"
 RECOVERIES_MAX: Final = 16
@@ -76,7 +76,7 @@ class RecoveryFile:
 
     def load(self) -> RecoveryState:
         """Read the state. Raises Refused `recovery.corrupt`, `config.unreadable`."""
-        if not self._path.exists():
+        if not exists(self._path):
             return EMPTY
         raw = read_bounded(self._path, _HEAD_BYTES + STATE_BYTES_MAX)
         body = raw[_HEAD_BYTES:]

@@ -20,7 +20,7 @@ from consilium.node.consensus.decided_blocks import no_known_batch
 from consilium.node.consensus.forks import Forked
 from consilium.node.consensus.ports import VoteLogPersister
 from consilium.node.stores.disk import CHAIN_FOLDER, CONTRADICTED_FILE, note_contradiction, open_chain
-from consilium.runtime.files import read_bounded, write_atomically
+from consilium.runtime.files import exists, read_bounded, write_atomically
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
 
@@ -102,9 +102,7 @@ def _load(config: Config) -> ForkRecord | None:
     path = config.data_dir / FILE
     try:
         return (
-            msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=ForkRecord)
-            if path.exists()
-            else None
+            msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=ForkRecord) if exists(path) else None
         )
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Refused(

@@ -34,6 +34,7 @@ from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.lost_erasures.receipts import Receipt, ReceiptStore
 from consilium.node.custody.lost_erasures.requests import WaitingRequests
 from consilium.node.custody.lost_erasures.view import ChainWithErasures
+from consilium.runtime import files
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.jobs import Periodic, despite_failures, is_transient
 from consilium.runtime.retry import Retry
@@ -75,7 +76,7 @@ class LostErasures:
         self._submitter = submitter
         self._receipts = ReceiptStore(data_dir, chain, database)
         self.requests = WaitingRequests(data_dir, chain, database)
-        self.is_restored = (data_dir / RESTORED_FILE).exists()
+        self.is_restored = files.exists(data_dir / RESTORED_FILE)
         self._needs_database = self.is_restored or has_recovered
         self._has_read_folder = False
         self._views = (ChainWithErasures(chain), ChainWithErasures(chain, hides_keys=True))

@@ -14,6 +14,7 @@ from consilium.client.crypto.tag_keys import DEAL_BYTES_MAX, Deal
 from consilium.client.wallet import Wallet
 from consilium.ledger import codec
 from consilium.node.stores.encryption import EncryptedFiles
+from consilium.runtime import files
 
 PATIENTS_FOLDER: Final = "patients"
 """The name of the key file's folder, inside the node's data folder."""
@@ -33,7 +34,7 @@ def write_deals(folder: Path, deals: Sequence[Deal], wallet: Wallet, name: str =
 def read_deals(folder: Path, wallet: Wallet, name: str = KEY_FILE) -> tuple[Deal, ...]:
     """Return the stored deals, or none if there is no file. Raises Refused `config.*`, `codec.*`."""
     path = folder / name
-    if not path.exists():
+    if not files.exists(path):
         return ()
     return tuple(
         codec.decode(EncryptedFiles(wallet).read(path, KEY_FILE_BYTES_MAX), list[Deal], KEY_FILE_BYTES_MAX)

@@ -7,6 +7,7 @@ using mode 0660 for a volume and 0440 for a Secret.
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import grp
 import os
@@ -199,6 +200,17 @@ def _create(path: Path, raw: bytes, mode: int) -> None:
         file.write(raw)
         file.flush()
         os.fsync(file.fileno())
+
+
+def exists(path: Path) -> bool:
+    """Return whether a path exists. Raises OSError if that is unknown, where `Path.exists` would return False."""
+    try:
+        path.stat()
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+            raise
+        return False
+    return True
 
 
 def names_in(folder: Path) -> list[str]:

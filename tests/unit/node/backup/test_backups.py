@@ -29,6 +29,7 @@ from consilium.node.backup.verify import backup_state
 from consilium.node.stores import backup as backup_file
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.disk import Vault
+from tests.support.unreadable_files import failing_stat
 
 pytestmark = pytest.mark.integration
 
@@ -585,6 +586,15 @@ def test_a_key_outside_the_folder_is_restored_into_it(institution, tmp_path):
     institution.lose_and_restore()
     assert institution.config.key_path.read_bytes() == seed
     assert not outside.exists()
+
+
+@pytest.mark.parametrize("is_outside", [False, True])
+def test_a_backup_fails_rather_than_omit_a_file_on_a_failing_disk(institution, tmp_path, is_outside):
+    if is_outside:
+        outside = (institution.folder / "node.key").rename(tmp_path / "mounted.key")
+        change_config(institution.folder / CONFIG_FILE, {"node.key_file": str(outside)})
+    with failing_stat(institution.config.key_path), pytest.raises(OSError, match="Input/output error"):
+        institution.back_up()
 
 
 def test_a_target_that_is_unmounted_or_misplaced_is_refused(institution, tmp_path):

@@ -7,6 +7,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.recovery import requests
 from consilium.node.recovery.startup import resume_vote_log
 from consilium.node.recovery.state import EMPTY, FILE, Consent, RecoveryFile, RecoveryState
+from tests.support.unreadable_files import failing_stat
 from tests.unit.consensus.parts import BLOCK
 from tests.unit.consensus.recovery_fixtures import PLAN, certificate, plan_of
 
@@ -62,3 +63,8 @@ def test_a_recovery_request_is_read_once_and_a_malformed_one_is_removed(tmp_path
     with pytest.raises(Refused, match=r"recovery\.refused"):
         requests.take(tmp_path)
     assert not requests.is_waiting(tmp_path)
+
+
+def test_a_state_on_a_failing_disk_is_not_mistaken_for_an_empty_one(tmp_path):
+    with failing_stat(tmp_path / FILE), pytest.raises(OSError, match="Input/output error"):
+        RecoveryFile(tmp_path).load()
