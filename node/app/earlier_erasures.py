@@ -16,7 +16,7 @@ import structlog
 from consilium.config.backup_status import EARLIER_ERASURES_FILE
 from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.contracts.kernel import keys
-from consilium.runtime.files import write_atomically
+from consilium.runtime.files import exists, write_atomically
 from consilium.runtime.jobs import Periodic
 from consilium.runtime.periodic import Pause
 from consilium.storage.chain import ChainStore
@@ -70,7 +70,7 @@ class EarlierErasures:
         Raises:
             Refused: `database.*`.
         """
-        self._is_finished = self._marker_path.exists()
+        self._is_finished = exists(self._marker_path)
         if self._is_finished or not self._is_ready():
             return False
         if self._scan_cursor is not None:

@@ -43,6 +43,7 @@ from consilium.node.services.staff_access.custodian import ReleaseCheck
 from consilium.node.services.staff_access.employer import Employer, Ledger
 from consilium.node.stores.backup import backup
 from consilium.node.witnessing.routes import CheckpointRoutes
+from consilium.runtime.files import exists
 
 ISSUANCES_MAX: Final = 1_000
 """How many of a practitioner's credentials the node searches for a licence that the ledger has not indexed."""
@@ -124,7 +125,7 @@ def build_listeners(
             on_broken=on_broken,
             methods=private_methods(portal_rpc_methods) if config.rpc.require_token else METHODS,
             streams=routes,
-            refuses_outdated=(config.folder / REFUSE_OUTDATED_FILE).exists(),
+            refuses_outdated=exists(config.folder / REFUSE_OUTDATED_FILE),
             requires_remote_token=config.node.strict,
         ),
         portal_listener(service, config.rpc, portal_rpc_methods, routes, metrics, on_broken),

@@ -39,7 +39,7 @@ from consilium.node.stores.milestone import predates_milestone
 from consilium.node.stores.promises import VoteLogWriter, promise_owner, recall
 from consilium.node.sync.snapshots import SnapshotSettings, StagingFolder
 from consilium.runtime.clock import ForwardClock, NodeClock, wall_ms, wall_ns
-from consilium.runtime.files import load_token
+from consilium.runtime.files import exists, load_token
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
 from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.chain import ChainStore
@@ -202,7 +202,7 @@ def snapshot_settings(config: Config) -> SnapshotSettings:
         gap_blocks=config.sync.snapshot_gap,
         new_below_height=disk.SHORT_CHAIN_HEIGHTS,
         # An institution lists its patients' records and consents from events, which a snapshot does not contain.
-        needs_history=wallet_path(config).exists(),
+        needs_history=exists(wallet_path(config)),
         trusted_header=bytes.fromhex(trusted_header) if trusted_header else None,
     )
 

@@ -45,6 +45,7 @@ from consilium.node.backup.workspace import backup_lock, journal_lock, workspace
 from consilium.node.stores.backup import tip_of
 from consilium.node.stores.change_log import RecordedStore
 from consilium.node.stores.disk import Stores, read_genesis
+from consilium.runtime.files import exists
 
 DAY_MS: Final = 86_400_000
 SPARSE_RATIO: Final = 4
@@ -71,7 +72,7 @@ def set_up(config: Config, database: Database, target: str, recovery_key: Path) 
     if recovery_key.resolve().is_relative_to(Path(target).resolve()):
         raise Refused("cli.bad_value", f"{recovery_key} must not be stored with the backups that it decrypts")
     config = msgspec.structs.replace(config, backup=msgspec.structs.replace(config.backup, target=target))
-    is_new = not recovery_key.exists()
+    is_new = not exists(recovery_key)
     with backup_lock(config), ExitStack() as on_failure:
         if is_new:
             keys.create_recovery_key(recovery_key)
@@ -85,7 +86,7 @@ def set_up(config: Config, database: Database, target: str, recovery_key: Path) 
             repository.write(IDENTITY, Identity(database.keys.database_id))
             on_failure.pop_all()
             index_folder = workspace(config) / "index"
-            if keys.is_classical(config.folder / config.backup.key_file) and index_folder.exists():
+            if keys.is_classical(config.folder / config.backup.key_file) and exists(index_folder):
                 shutil.rmtree(index_folder)  # The next backup then reuses none of the earlier packs.
             keys.save_backup_key(config.folder / config.backup.key_file, repository.keys)
             if not repository.backups():

@@ -190,7 +190,7 @@ def _settled_status(path: Path) -> tuple[int, ...] | None:
     """Return a file's mode, size, identity and times, or None if its contents could change without changing them."""
     try:
         status = path.stat()
-        has_write_ahead_log = Path(f"{path.resolve()}-wal").exists()
+        has_write_ahead_log = files.exists(Path(f"{path.resolve()}-wal"))
     except OSError:
         return None  # Reading the file reports the error.
     if has_write_ahead_log or status.st_ctime_ns // 1_000_000 > wall_ms() - SETTLED_MS:

@@ -29,6 +29,7 @@ from consilium.node.backup.repository import (
     is_damage,
     pack_name,
 )
+from consilium.runtime.files import exists
 from consilium.storage.kv import Write
 from consilium.storage.leveldb import DAMAGED_FILE, LevelKV
 
@@ -58,7 +59,7 @@ _TOKEN: Final = b"\xfe"
 def open_index(folder: Path) -> LevelKV:
     """Open the index, or start a new one if it is missing or damaged."""
     sizes = {"write_buffer_bytes": INDEX_BUFFER_BYTES, "cache_bytes": INDEX_BUFFER_BYTES}
-    if not (folder / DAMAGED_FILE).exists():
+    if not exists(folder / DAMAGED_FILE):
         try:
             return LevelKV(folder, create=False, **sizes)
         except Refused as refusal:

@@ -109,7 +109,7 @@ class Restore:
             if disk.read_genesis(config).chain_id != self._manifest.chain_id:
                 raise Refused("backup.wrong_chain", str(self._repository.target))
             id_file = config.folder / layout.ID_FILE
-            if id_file.exists() and id_file.read_text(errors="replace").strip() != self._database_id:
+            if files.exists(id_file) and id_file.read_text(errors="replace").strip() != self._database_id:
                 raise Refused("backup.foreign", str(self._repository.target))
             if section == Section.DATABASE:
                 self._restore_database(config, on_failure).close()
@@ -142,9 +142,9 @@ class Restore:
         change_config(config_file, settings)
         for setting, path in folders.external_files(load_config(config_file)).items():
             copy_path = Path(folders.EXTERNAL_FOLDER, setting)
-            if path.exists():
+            if files.exists(path):
                 (folder / copy_path).unlink(missing_ok=True)
-            elif (folder / copy_path).exists():
+            elif files.exists(folder / copy_path):
                 change_config(config_file, {setting: str(copy_path)})
                 self._notes.append(
                     f"{path} does not exist, so {setting} now names its copy, {folder / copy_path}."
@@ -299,7 +299,7 @@ def _claim_empty(
     ignored_names = {*files.NAMES_OF_DISKS, *kept_names}
     if existing_names := sorted({*files.names_in(folder)} - ignored_names):
         raise Refused("store.exists", f"{folder} holds {', '.join(existing_names[:5])}; {remedy}")
-    if not folder.exists():
+    if not files.exists(folder):
         folder.mkdir(0o700, parents=True)
         on_failure.callback(folder.rmdir)
 

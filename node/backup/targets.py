@@ -74,7 +74,7 @@ class FolderTarget:
     def put(self, name: str, raw: bytes) -> None:
         path = self._root / name
         with _translate_errors(self):
-            if not path.parent.exists() and path.parent != self._root:
+            if not files.exists(path.parent) and path.parent != self._root:
                 path.parent.mkdir(0o700, exist_ok=True)
                 files.sync_folder(self._root)
             files.write_atomically(path, raw, files.SECRET_MODE)

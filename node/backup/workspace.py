@@ -13,7 +13,7 @@ from typing import Final
 from consilium.config.loader import Config
 from consilium.ledger.errors import Refused
 from consilium.node.stores.disk import require_stores
-from consilium.runtime.files import exclusive_folder_lock
+from consilium.runtime.files import exclusive_folder_lock, exists
 from consilium.runtime.locks import lock_folder
 
 FOLDER: Final = "backup"
@@ -22,7 +22,7 @@ FOLDER: Final = "backup"
 def workspace(config: Config) -> Path:
     """Return the folder, and create it if necessary. Raises Refused `store.missing` if the node has no data."""
     folder = config.data_dir / FOLDER
-    if not folder.exists():
+    if not exists(folder):
         require_stores(config)
         folder.mkdir(0o700, exist_ok=True)
     return folder

@@ -22,7 +22,7 @@ from consilium.ledger.state import StateReader
 from consilium.node.consensus.executor import Executor
 from consilium.node.recovery.requests import Request
 from consilium.node.recovery.service import RecoveryService
-from consilium.runtime.files import read_bounded, write_atomically
+from consilium.runtime.files import exists, read_bounded, write_atomically
 
 FILE: Final = "quorum-recovery.signatures"
 SIGNATURES_MAX: Final = 32
@@ -86,7 +86,7 @@ def add_signature(data_dir: Path, key: SigningKey, chain_id: bytes, validator: b
 def read_signatures(data_dir: Path) -> Signatures:
     """Return the signatures that this node's operators have saved. Raises Refused `recovery.refused`."""
     path = data_dir / FILE
-    if not path.exists():
+    if not exists(path):
         return Signatures([])
     try:
         return codec.decode(read_bounded(path, SIGNATURES_BYTES_MAX), Signatures, SIGNATURES_BYTES_MAX)

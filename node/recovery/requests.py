@@ -11,7 +11,7 @@ from typing import Final, Literal
 import msgspec
 
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import read_bounded, write_atomically
+from consilium.runtime.files import exists, read_bounded, write_atomically
 
 FILE: Final = "quorum-recovery.request"
 REQUEST_BYTES_MAX: Final = 1_024
@@ -34,7 +34,7 @@ def submit(data_dir: Path, request: Request) -> None:
 
 def is_waiting(data_dir: Path) -> bool:
     """Return whether a request has not been taken yet."""
-    return (data_dir / FILE).exists()
+    return exists(data_dir / FILE)
 
 
 def withdraw(data_dir: Path) -> None:
@@ -45,7 +45,7 @@ def withdraw(data_dir: Path) -> None:
 def take(data_dir: Path) -> Request | None:
     """Remove and return the waiting request, if there is one. Raises Refused `recovery.refused` if it is malformed."""
     path = data_dir / FILE
-    if not path.exists():
+    if not exists(path):
         return None
     try:
         return msgspec.json.decode(read_bounded(path, REQUEST_BYTES_MAX), type=Request)

@@ -63,7 +63,7 @@ def log_store(stores: disk.Stores, wallet: Wallet) -> KeyValue:
 
 def holds_ledger(config: Config) -> bool:
     """Return whether a stopped member's folder has blocks, or an unfinished conversion. Raises Refused `store.*`."""
-    if (config.data_dir / STAGED_FOLDER).exists() or _has_other_chains(config):
+    if files.exists(config.data_dir / STAGED_FOLDER) or _has_other_chains(config):
         return True
     with ExitStack() as stack:
         return tip_of(_open(config, stack).chain).height > 0
@@ -71,7 +71,7 @@ def holds_ledger(config: Config) -> bool:
 
 def obstacles(config: Config, member: bytes) -> list[str]:
     """Say what the network still needs a stopped node for, according to that node's own chain."""
-    if (config.data_dir / STAGED_FOLDER).exists():
+    if files.exists(config.data_dir / STAGED_FOLDER):
         return []
     genesis = disk.read_genesis(config)
     with ExitStack() as stack:
@@ -88,7 +88,7 @@ def obstacles(config: Config, member: bytes) -> list[str]:
 def convert(config: Config, wallet: Wallet, database: Database) -> None:
     """Replace a stopped node's stores with those of a remote member, or finish doing so. It keeps the log of reads."""
     data_dir = config.data_dir
-    if not (data_dir / STAGED_FOLDER).exists():
+    if not files.exists(data_dir / STAGED_FOLDER):
         _stage(config, wallet, database)
     for name in files.names_in(data_dir):
         if name.partition(".")[0] in (*disk.FOLDERS, *OTHER_NODE_DATA):

@@ -42,7 +42,7 @@ from consilium.node.stores.encryption import VAULT, with_encryption
 from consilium.node.stores.migration import KINDS, OLD_TIP_FORMAT, OldTip
 from consilium.node.stores.promises import promise_owner
 from consilium.runtime import disk_errors
-from consilium.runtime.files import NAMES_OF_DISKS, load_node_public_key, names_in, sync_folder
+from consilium.runtime.files import NAMES_OF_DISKS, exists, load_node_public_key, names_in, sync_folder
 from consilium.storage import schema
 from consilium.storage.chain import ChainStore
 from consilium.storage.height import TIP_BYTES_MAX, Tip
@@ -103,7 +103,7 @@ def restore(
     _require_vacant(config.data_dir)
     reader = BackupReader(source)
     _check_head(reader.head, genesis, public_key)
-    staging_folder, is_new_folder = config.data_dir / RESTORING_FOLDER, not config.data_dir.exists()
+    staging_folder, is_new_folder = config.data_dir / RESTORING_FOLDER, not exists(config.data_dir)
     shutil.rmtree(staging_folder, ignore_errors=True)  # Remove the remains of a killed restore.
     try:
         summary = _write_stores(staging_folder, reader, progress)
@@ -203,7 +203,7 @@ def bookkeeping_names(data_dir: Path) -> set[str]:
 
 def _require_vacant(data_dir: Path) -> None:
     ignored_names = {RESTORING_FOLDER, *NAMES_OF_DISKS, *bookkeeping_names(data_dir)}
-    if data_dir.exists() and (existing_names := sorted({*names_in(data_dir)} - ignored_names)):
+    if exists(data_dir) and (existing_names := sorted({*names_in(data_dir)} - ignored_names)):
         raise Refused(
             "store.exists",
             f"{data_dir} holds {', '.join(existing_names)}, which may be newer than the backup; "

@@ -35,6 +35,7 @@ from consilium.runtime import disk_errors
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.edited_files import read_edited
 from consilium.runtime.files import (
+    exists,
     load_node_public_key,
     names_in,
     read_secret,
@@ -313,7 +314,7 @@ def _is_sound(config: Config, chain_folder: Path, genesis: Genesis, progress: Pr
 
     Without `progress`, only check its network and return False. Raises Refused like `renew_stores`.
     """
-    if not chain_folder.exists():
+    if not exists(chain_folder):
         return False  # It was moved or removed. An unmounted disk would leave an empty folder.
     if {CONTRADICTED_FILE, DAMAGED_FILE} & {*names_in(chain_folder)}:
         return False
@@ -391,7 +392,7 @@ def request_staging(config: Config) -> None:
 
 def is_staging(config: Config) -> bool:
     """Return whether a snapshot sync has been requested or is partly done."""
-    return (config.data_dir / SYNCING_FOLDER).exists()
+    return exists(config.data_dir / SYNCING_FOLDER)
 
 
 def open_staging(config: Config) -> KeyValue:
@@ -402,7 +403,7 @@ def open_staging(config: Config) -> KeyValue:
     folder = config.data_dir / SYNCING_FOLDER
     if DAMAGED_FILE in names_in(folder):
         shutil.rmtree(folder)
-    elif folder.exists():
+    elif exists(folder):
         try:
             store = LevelKV(folder, write_buffer_bytes=config.storage.write_buffer_bytes)
         except Refused as refusal:
@@ -436,7 +437,7 @@ def install_restored(config: Config) -> None:
     Raises Refused `store.exists` if another store has appeared there.
     """
     restored_folder = config.data_dir / RESTORED_FOLDER
-    if not restored_folder.exists():
+    if not exists(restored_folder):
         return
     for name in names_in(restored_folder):
         if names_in(config.data_dir / name):
@@ -456,7 +457,7 @@ def install_synced(config: Config) -> None:
     The old chain is set aside, or deleted if it is shorter than SHORT_CHAIN_HEIGHTS. Raises Refused `store.locked`.
     """
     synced_folder, chain_folder = config.data_dir / SYNCED_FOLDER, config.data_dir / CHAIN_FOLDER
-    if not synced_folder.exists():
+    if not exists(synced_folder):
         return
     if _is_short_chain(chain_folder):
         shutil.rmtree(chain_folder)
@@ -495,14 +496,14 @@ def _is_short_chain(folder: Path) -> bool:
 
 def _set_aside(folder: Path, reason: str = "damaged") -> list[Path]:
     """Rename a folder by appending the reason and the first free number."""
-    if not folder.exists():
+    if not exists(folder):
         return []
     numbers = range(1, ASIDE_MAX + 1)
     free_path = next(
         (
             path
             for number in numbers
-            if not (path := folder.with_name(f"{folder.name}.{reason}-{number}")).exists()
+            if not exists(path := folder.with_name(f"{folder.name}.{reason}-{number}"))
         ),
         None,
     )

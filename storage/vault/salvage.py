@@ -17,6 +17,7 @@ from typing import Final
 
 from consilium.ledger.errors import Refused, StoreFailed
 from consilium.runtime import disk_errors
+from consilium.runtime.files import exists
 from consilium.runtime.locks import folder_lock
 from consilium.storage import engine, schema
 from consilium.storage.kv import KeyValue, Write
@@ -38,8 +39,8 @@ def open_vault(folder: Path, *, write_buffer_bytes: int) -> LevelKV:
     Raises Refused like `LevelKV`, but `store.corrupt` only if nothing is readable.
     """
     salvage_marker, damage_marker = folder / SALVAGED_FILE, folder / DAMAGED_FILE
-    store = None if damage_marker.exists() else _open_if_intact(folder, write_buffer_bytes)
-    if store is not None and not salvage_marker.exists():
+    store = None if exists(damage_marker) else _open_if_intact(folder, write_buffer_bytes)
+    if store is not None and not exists(salvage_marker):
         return store
     with disk_errors.translate_disk_errors(folder):
         salvage_marker.touch()

@@ -30,6 +30,7 @@ from consilium.node.custody.emergency.api import Given, Signer
 from consilium.node.custody.emergency.summary_log import Logged, SummaryLog
 from consilium.node.stores.encryption import EncryptedFiles
 from consilium.runtime.clock import NodeClock
+from consilium.runtime.files import exists
 from consilium.storage.height import Tip
 
 SUMMARY_BYTES_MAX: Final = 1024 * 1024
@@ -86,7 +87,7 @@ class SummaryService:
             raise Refused("summary.unknown", patient.hex())
         parse(envelope)
         path = self._path(patient)
-        is_new = not path.exists()
+        is_new = not exists(path)
         with suppress(Refused):  # The deposit replaces an unreadable file.
             if not is_new and self._files.read(path, SUMMARY_BYTES_MAX) == envelope:
                 return  # Deposits are unauthenticated, so a duplicate must not cost a write.
@@ -166,7 +167,7 @@ class SummaryService:
             try:
                 summary_state = summaries.SUMMARIES.get(state, patient, self.institution)
                 if summary_state is None or summaries.refusal_to_open(state, patient) in WITHDRAWAL_CODES:
-                    is_stored = path.exists()
+                    is_stored = exists(path)
                     self._files.delete(path)
                     deleted_count += is_stored
             except Exception as error:  # noqa: BLE001 - It is raised below, once the other files are deleted.

@@ -201,7 +201,7 @@ class ReceiptStore:
         self._unread.append(receipt)
 
     def _write_file(self, name: str, raw: bytes) -> None:
-        if not self._folder.exists():
+        if not files.exists(self._folder):
             self._folder.mkdir(0o700, parents=True, exist_ok=True)
             files.sync_folder(self._data_dir)
         files.write_atomically(self._folder / name, raw, 0o600)

@@ -123,7 +123,7 @@ class WaitingRequests:
             tell(bytes.fromhex(note.requester))
             _log.warning("erasure.request_lost", erasure=note.erasure, requester=note.requester)
             with self._lock:
-                if (self._folder / note.name).exists():
+                if files.exists(self._folder / note.name):
                     self._write(msgspec.structs.replace(note, is_told=True))
 
         async def find_and_tell() -> None:
@@ -213,7 +213,7 @@ class WaitingRequests:
         return notes
 
     def _write(self, note: RequestNote) -> None:
-        if not self._folder.exists():
+        if not files.exists(self._folder):
             self._folder.mkdir(0o700, parents=True, exist_ok=True)
             files.sync_folder(self._folder.parent)
         files.write_atomically(self._folder / note.name, msgspec.json.encode(note), 0o600)

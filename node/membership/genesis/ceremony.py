@@ -247,7 +247,7 @@ def join(
     """
     config = load_config(folder / CONFIG_FILE, environment)
     own_key = files.load_node_public_key(config.key_path)
-    has_genesis = config.genesis_path.exists()
+    has_genesis = files.exists(config.genesis_path)
     if has_genesis:
         existing_genesis = read_genesis(config.genesis_path)
         if existing_genesis.chain_id != genesis.chain_id:
@@ -270,14 +270,14 @@ def add_peers(config: Config, new_peers: Sequence[Peer]) -> None:
     """Write addresses to a node's peers file, replacing any entries with the same keys. Raises Refused `config.*`."""
     own_key = files.load_node_public_key(config.key_path)
     with files.exclusive_folder_lock(config.peers_path.parent):
-        existing_peers = read_peers(config.peers_path) if config.peers_path.exists() else []
+        existing_peers = read_peers(config.peers_path) if files.exists(config.peers_path) else []
         peers = {peer.key: peer for peer in existing_peers} | {peer.key: peer for peer in new_peers}
         write_peers(config.peers_path, [peer for key, peer in peers.items() if key != own_key])
 
 
 def has_joined(folder: Path, environment: Mapping[str, str] = os.environ) -> bool:
     """Return whether a folder already belongs to a network. Raises Refused `config.*`."""
-    return load_config(folder / CONFIG_FILE, environment).genesis_path.exists()
+    return files.exists(load_config(folder / CONFIG_FILE, environment).genesis_path)
 
 
 def without_address(config: Config, genesis: Genesis) -> list[Validator]:

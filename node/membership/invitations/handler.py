@@ -26,6 +26,7 @@ from consilium.node.membership.invitations.invitee_store import Arrival, Ending,
 from consilium.node.membership.invitations.progress import Ledger, Progress, describe_progress, progress
 from consilium.p2p.invitees import INVITEES_MAX, Attend
 from consilium.runtime.clock import monotonic_s, wall_ns
+from consilium.runtime.files import exists
 from consilium.runtime.jobs import Periodic
 
 CHECK_INTERVAL_S: Final = 1.0
@@ -215,7 +216,7 @@ def _save_peer(config: Config, peer: Peer) -> bool:
     )
     if configured_peer is not None and configured_peer.address == peer.address:
         return False
-    saved_peers = read_peers(config.peers_path) if config.peers_path.exists() else []
+    saved_peers = read_peers(config.peers_path) if exists(config.peers_path) else []
     if (configured_peer is not None and configured_peer not in saved_peers) or len(
         config.p2p.peers
     ) >= PEERS_MAX:

@@ -87,7 +87,7 @@ def issue(
 def own_address(config: Config) -> str:
     """Return the node's address from its card. A local node uses its configured port, which may have changed."""
     path = config.folder / CARD_FILE
-    if not path.exists():
+    if not files.exists(path):
         raise Refused("founding.bad_address", f"{path} does not exist; pass --address")
     address = ceremony.read_card(path).address
     host, _ = host_and_port(address)

@@ -86,7 +86,7 @@ def install_genesis(
 ) -> Config:
     """Create a node's stores, and add the genesis file and the peers' addresses, or resume doing so."""
     folder = config.folder
-    if config.genesis_path.exists():
+    if files.exists(config.genesis_path):
         require_stores(config)
     else:
         files.write_atomically(folder / FIRST_GENESIS, genesis_to_json(genesis))
@@ -102,10 +102,10 @@ def install_genesis(
 def restore_on_failure(folder: Path) -> Iterator[None]:
     """Restore an existing node's files if joining fails, so that a wrong folder or invitation changes nothing."""
     node_files = [folder / name for name in (CARD_FILE, CONFIG_FILE, KEPT_FILE)]
-    if not node_files[0].exists():
+    if not files.exists(node_files[0]):
         yield  # In a new folder, keep the partial work for the next attempt.
         return
-    original_contents = [(path, path.read_bytes() if path.exists() else None) for path in node_files]
+    original_contents = [(path, path.read_bytes() if files.exists(path) else None) for path in node_files]
     try:
         yield
     except Refused:
@@ -167,7 +167,7 @@ async def hand_in(invitation: Invitation, arrival: Arrival) -> Progress:
 
 def _refuse_founder(folder: Path) -> None:
     genesis_path, card_path = folder / GENESIS_FILE, folder / CARD_FILE
-    if genesis_path.exists() and card_path.exists():
+    if files.exists(genesis_path) and files.exists(card_path):
         own_card = ceremony.read_card(card_path)
         if own_card.node_key in ceremony.read_genesis(genesis_path).validator_set:
             raise Refused("founding.already_joined", f"{folder} is the node of {own_card.name}, a founder")
@@ -183,8 +183,8 @@ def make_keys(
     """Create a node's folder with its keys and card, or resume doing so. The arguments are those of `prepare`."""
     staging_folder, staged_folder = folder / STAGING_FOLDER, folder / STAGED_FOLDER
     shutil.rmtree(staging_folder, ignore_errors=True)
-    if not staged_folder.exists():
-        if (folder / CARD_FILE).exists():
+    if not files.exists(staged_folder):
+        if files.exists(folder / CARD_FILE):
             return
         ceremony.make_empty(folder)
         secret, passphrase_file = passphrase or (secrets.token_hex(PASSPHRASE_BYTES), PASSPHRASE_FILE)

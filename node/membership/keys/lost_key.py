@@ -23,7 +23,7 @@ from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
 from consilium.node.membership.keys import node_key
 from consilium.node.membership.keys.rotation import require_supported
 from consilium.node.stores.disk import CHAIN_FOLDER, PROMISE_FOLDER
-from consilium.runtime.files import sync_folder
+from consilium.runtime.files import exists, sync_folder
 from consilium.runtime.locks import folder_lock
 
 
@@ -46,9 +46,7 @@ async def replace_lost_key(
     """
     await require_supported(session)
     own_keys = await _own_keys(session)
-    current_key = (
-        None if node_key.pending_key_path(config).exists() else _readable_key(config, session.wallet)
-    )
+    current_key = None if exists(node_key.pending_key_path(config)) else _readable_key(config, session.wallet)
     if current_key is not None and current_key.public in own_keys and lost_key is None:
         return current_key, None
     new_key = await asyncio.to_thread(node_key.pending_key, config, session.wallet)
@@ -158,10 +156,7 @@ def _readable_key(config: Config, wallet: Wallet) -> SigningKey | None:
 
 def _install(config: Config, height: int) -> None:
     """Switch the stopped node to its pending key, which votes from `height`."""
-    if (
-        not (config.data_dir / PROMISE_FOLDER).exists()
-        and not (config.data_dir / node_key.LEFT_FOLDER).exists()
-    ):
+    if not exists(config.data_dir / PROMISE_FOLDER) and not exists(config.data_dir / node_key.LEFT_FOLDER):
         node_key.pending_key_path(config).replace(
             config.key_path
         )  # The data is lost too, and a restore follows.

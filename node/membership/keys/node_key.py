@@ -38,6 +38,7 @@ from consilium.node.stores.disk import PROMISE_FOLDER, read_genesis
 from consilium.node.stores.promises import VoteLogWriter, promise_owner
 from consilium.runtime.files import (
     exclusive_folder_lock,
+    exists,
     load_node_public_key,
     read_bounded,
     sync_folder,
@@ -61,7 +62,7 @@ def pending_key_path(config: Config) -> Path:
 def pending_key(config: Config, wallet: Wallet | None = None) -> SigningKey:
     """Return the pending key, creating it if necessary. Raises as `open_node_key`."""
     path = pending_key_path(config)
-    return open_node_key(config, wallet, path) if path.exists() else create_node_key(config, wallet, path)
+    return open_node_key(config, wallet, path) if exists(path) else create_node_key(config, wallet, path)
 
 
 def begin(config: Config, height: int | None) -> None:
@@ -70,7 +71,7 @@ def begin(config: Config, height: int | None) -> None:
     Without a height, the new key's vote log counts as lost.
     """
     vote_log_folder = config.data_dir / PROMISE_FOLDER
-    if pending_key_path(config).exists():
+    if exists(pending_key_path(config)):
         key = load_node_public_key(pending_key_path(config))
         write_atomically(vote_log_folder / NOTE_FILE, f"{height or 0} {key.hex()}".encode())
         vote_log_folder.rename(config.data_dir / LEFT_FOLDER)
@@ -81,13 +82,13 @@ def begin(config: Config, height: int | None) -> None:
 def finish(config: Config) -> None:
     """Complete an interrupted key switch, if there is one. Raises Refused `config.*`, `store.*`."""
     old_log_folder = config.data_dir / LEFT_FOLDER
-    if not (old_log_folder / NOTE_FILE).exists():
+    if not exists(old_log_folder / NOTE_FILE):
         shutil.rmtree(old_log_folder, ignore_errors=True)
         return
     height_text, key_hex = read_bounded(old_log_folder / NOTE_FILE, NOTE_BYTES_MAX).decode().split()
     pending_path = pending_key_path(config)
     if (
-        pending_path.exists() and load_node_public_key(pending_path).hex() == key_hex
+        exists(pending_path) and load_node_public_key(pending_path).hex() == key_hex
     ):  # Otherwise the key is already installed, and this file is a later one.
         pending_path.replace(config.key_path)
         sync_folder(config.key_path.parent)
@@ -149,7 +150,7 @@ class KeyWatch:
             self._problem = ""
             return None
         path = pending_key_path(self._config)
-        if path.exists() and load_node_public_key(path) == newest_public_key:
+        if exists(path) and load_node_public_key(path) == newest_public_key:
             return retirement.height
         self._problem = (
             f"the validator has another key now, {newest_public_key.hex()}: replace this node's key file with that "

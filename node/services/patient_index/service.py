@@ -32,6 +32,7 @@ from consilium.node.services.patient_index.key_file import LEGACY_INDEX_FILE, re
 from consilium.node.services.patient_index.requests import Requests
 from consilium.node.services.patient_index.tag_service import EnrolmentTagService
 from consilium.runtime.clock import NodeClock
+from consilium.runtime.files import exists
 
 if TYPE_CHECKING:
     from consilium.node.services.patient_index.directory import Directory
@@ -193,7 +194,7 @@ class PatientIndexService:
     def _has_index(self) -> bool:
         if self._database is None:
             return False
-        return self._database.was_created or (self._folder / LEGACY_INDEX_FILE).exists()
+        return self._database.was_created or exists(self._folder / LEGACY_INDEX_FILE)
 
     def _with_directory[T](self, work: Callable[[Directory], T]) -> T:
         from consilium.node.services.patient_index.directory import Directory

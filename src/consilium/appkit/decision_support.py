@@ -33,6 +33,7 @@ from consilium.formats.fhir.urn_targets import UrnTargets
 from consilium.formats.fhir.values import Resource
 from consilium.formats.terminology import Tables
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 from consilium.runtime.retry import Retry
 
 PURPOSE: Final = "TREAT"
@@ -138,7 +139,7 @@ def _has_database(node: Node | None) -> TypeGuard[Node]:
         return False
     from consilium.database.layout import ID_FILE
 
-    return (folder / ID_FILE).exists()
+    return exists(folder / ID_FILE)
 
 
 async def _merged_accounts(session: Session, node: Node | None, account: bytes) -> tuple[bytes, ...]:

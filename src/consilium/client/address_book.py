@@ -17,7 +17,7 @@ from consilium.client.user_files import SECRET_MODE, private_folder, write_over
 from consilium.ledger.errors import Refused
 from consilium.runtime.display_names import KnownName, sanitise_name
 from consilium.runtime.edited_files import read_edited
-from consilium.runtime.files import exclusive_folder_lock
+from consilium.runtime.files import exclusive_folder_lock, exists
 
 BOOK_VARIABLE: Final = "CONSILIUM_NAMES"
 BOOK_BYTES_MAX: Final = 1024 * 1024
@@ -48,8 +48,8 @@ class AddressBook:
 
     def is_writable(self) -> bool:
         """Return whether the address book file is writable."""
-        folder = next((parent for parent in self.path.absolute().parents if parent.exists()), Path("/"))
-        return os.access(self.path if self.path.exists() else folder, os.W_OK)
+        folder = next((parent for parent in self.path.absolute().parents if exists(parent)), Path("/"))
+        return os.access(self.path if exists(self.path) else folder, os.W_OK)
 
     def set_name(self, identifier: bytes, name: str) -> None:
         """Set or replace the name of an id. Raises Refused `cli.bad_value` or `cli.unwritable`."""
@@ -89,7 +89,7 @@ class AddressBook:
         self._change(add_ids)
 
     def _lines(self) -> list[str]:
-        if not self.path.exists():
+        if not exists(self.path):
             return []
         return read_edited(self.path, BOOK_BYTES_MAX).decode("utf-8", "replace").splitlines()
 

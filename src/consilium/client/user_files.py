@@ -37,7 +37,7 @@ PART_SUFFIX: Final = ".part"
 def require_free(*paths: Path) -> None:
     """Check that these paths do not exist and their folders are writable. Raises Refused `cli.unwritable`."""
     for path in paths:
-        if path.exists():
+        if files.exists(path):
             raise Refused("cli.unwritable", f"{path} exists")
         if not os.access(path.absolute().parent, os.W_OK | os.X_OK):
             raise Refused("cli.unwritable", f"{path}: the folder does not exist or is not writable")
@@ -74,7 +74,7 @@ def write_new(path: Path, raw: bytes, mode: int = 0o644) -> None:
 @contextmanager
 def whole_file(path: Path) -> Iterator[BinaryIO]:
     """Write a new file under a temporary name, and rename it once it is complete and synced."""
-    if path.exists():
+    if files.exists(path):
         raise Refused("cli.unwritable", f"{path} exists")
     partial_path = path.with_name(path.name + PART_SUFFIX)
     try:

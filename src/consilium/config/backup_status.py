@@ -12,7 +12,7 @@ import msgspec
 from consilium.config.layout import wallet_path
 from consilium.config.loader import Config
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import read_bounded, write_atomically
+from consilium.runtime.files import exists, read_bounded, write_atomically
 
 FILE: Final = "backup.json"
 RESTORED_FILE: Final = "database.restored"
@@ -98,7 +98,7 @@ def not_configured(config: Config, now_ms: int) -> str:
 
     The node's age is the time since its genesis file was written or copied to this machine.
     """
-    if config.backup.target or config.backup.external or not wallet_path(config).exists():
+    if config.backup.target or config.backup.external or not exists(wallet_path(config)):
         return ""
     try:
         age_ms = now_ms - config.genesis_path.stat().st_ctime_ns // 1_000_000

@@ -8,6 +8,7 @@ from typing import Final
 
 from consilium.config.loader import Config, load_config
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 
 REFUSE_OUTDATED_FILE: Final = "refuse-outdated-clients"
 """An empty file that acts as a setting, because earlier packages reject a configuration with a new key (ADR 6)."""
@@ -31,7 +32,7 @@ def node_config(folder: Path) -> Config:
     with suppress(PermissionError):  # `load_config` reports this error
         if folder.is_file():
             raise Refused("cli.bad_value", f"{folder} is a file; name the node's folder")
-        if (folder / "node-0").is_dir() and not (folder / CONFIG_FILE).exists():
+        if (folder / "node-0").is_dir() and not exists(folder / CONFIG_FILE):
             raise Refused(
                 "cli.bad_value", f"{folder} is a cluster; name one of its nodes, such as {folder / 'node-0'}"
             )
@@ -52,6 +53,6 @@ def require_node(folder: Path) -> None:
     try:
         node_config(folder)
     except Refused as refusal:
-        is_lost = refusal.code == "config.missing" and not (folder / CARD_FILE).exists()
+        is_lost = refusal.code == "config.missing" and not exists(folder / CARD_FILE)
         if is_lost or refusal.code == "cli.bad_value":
             raise

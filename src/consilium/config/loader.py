@@ -32,7 +32,7 @@ from consilium.config.sections.node import PEERS_MAX, Peer
 from consilium.config.sections.values import Port, Section
 from consilium.ledger.errors import Refused
 from consilium.runtime.edited_files import TomlFile, read_toml
-from consilium.runtime.files import read_bounded, write_atomically
+from consilium.runtime.files import exists, read_bounded, write_atomically
 
 __all__ = [
     "Config",
@@ -89,7 +89,7 @@ def parse_config(file: TomlFile, folder: Path, environment: Mapping[str, str]) -
     _reject_unknown_variables(overrides)
     config = Config(folder=folder, **sections)
     _check_constraints(file, config)
-    file_peers = read_peers(config.peers_path) if config.peers_path.exists() else []
+    file_peers = read_peers(config.peers_path) if exists(config.peers_path) else []
     peers = _deduplicate(path, config.peers_path, [*config.p2p.peers, *file_peers])
     rpc = config.rpc
     if rpc.tls_certificate:
@@ -126,7 +126,7 @@ def write_config(
         Refused: `config.*` if the values are invalid.
         FileExistsError: If the file exists.
     """
-    if path.exists():
+    if exists(path):
         raise FileExistsError(f"{path} exists")
     for section_name, values in values_by_section.items():
         if section_name not in SECTIONS:

@@ -52,7 +52,7 @@ def create_node_key(config: Config, wallet: Wallet | None, path: Path) -> Signin
 
 def encrypt_if_configured(config: Config, wallet: Wallet | None, path: Path) -> None:
     """Encrypt a plain key file if `node.encrypt_key` is set. Raises as `open_node_key`, or `cli.unwritable`."""
-    if not (config.node.encrypt_key and path.exists()) or files.read_encrypted_key(path) is not None:
+    if not (config.node.encrypt_key and files.exists(path)) or files.read_encrypted_key(path) is not None:
         return
     text = _encrypted_text(files.load_node_key(path), _required_wallet(config, wallet))
     try:  # Follow a symbolic link, because replacing it would leave the plain key at its target.

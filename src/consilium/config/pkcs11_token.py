@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 from consilium.config.layout import PIN_REFUSED_FILE
 from consilium.ledger.crypto import KEY_BYTES, Digest, verify
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import exclusive_folder_lock, read_secret, sync_folder
+from consilium.runtime.files import exclusive_folder_lock, exists, read_secret, sync_folder
 from consilium.runtime.hardening import PIN_VARIABLE
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ def token_passphrase(config: Config, *, create: bool = False) -> str:
     login = partial(_session, section.pkcs11_module, section.pkcs11_token, section.pkcs11_key, pin)
     marker_path = config.folder / PIN_REFUSED_FILE
     with exclusive_folder_lock(config.folder):  # A node and its gateway start at the same time.
-        if marker_path.exists():
+        if exists(marker_path):
             raise Refused(
                 "wallet.pin_refused",
                 f"token `{section.pkcs11_token}` refused a PIN earlier; correct the PIN, and delete {marker_path}",

@@ -19,6 +19,7 @@ from typing import Final
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config, load_config, read_ports
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 from consilium.runtime.net.ports import is_free, is_local_host
 
 PROC: Final = Path("/proc")
@@ -60,7 +61,7 @@ def describe_port_conflict(port: int, port_label: str) -> str:
 
 def holder_of(port: int) -> str | None:
     """Describe the process that listens on a port, such as `nginx (process 80)`, or return None if it is unknown."""
-    if not (PROC / "net" / "tcp").exists():
+    if not exists(PROC / "net" / "tcp"):
         return _by_lsof(port)
     sockets = {f"socket:[{inode}]" for inode in _inodes(port)}
     for pid in _processes():

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 from consilium.config.layout import wallet_path
 from consilium.config.loader import Config
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 from consilium.runtime.net.listener import is_loopback
 
 
@@ -91,7 +92,7 @@ def _connector_problems(followed_url: str) -> list[str]:
 
 
 def _has_institution(config: Config) -> bool:
-    return bool(config.custodian.wallet_file) or wallet_path(config).exists()
+    return bool(config.custodian.wallet_file) or exists(wallet_path(config))
 
 
 def _role_problems(config: Config) -> list[str]:

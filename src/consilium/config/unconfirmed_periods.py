@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from consilium.config.backup_status import RESTORED_FILE
-from consilium.runtime.files import read_bounded, write_atomically
+from consilium.runtime.files import exists, read_bounded, write_atomically
 
 FILES: Final = "restore-*.json"
 """Each restore has its own file, because a backup may contain that of an earlier restore."""
@@ -42,4 +42,4 @@ def marker_names(data_dir: Path) -> set[str]:
 
 def is_comparison_due(data_dir: Path) -> bool:
     """Return whether the node has yet to make its first attempt to examine a restore."""
-    return (data_dir / RESTORED_FILE).exists() and any(data_dir.glob(FILES))
+    return exists(data_dir / RESTORED_FILE) and any(data_dir.glob(FILES))

@@ -29,7 +29,7 @@ from sqlalchemy.dialects import sqlite
 from consilium.database import catalog, direct
 from consilium.ledger.errors import Refused
 from consilium.runtime import held_locks
-from consilium.runtime.files import SECRET_MODE, sync_folder
+from consilium.runtime.files import SECRET_MODE, exists, sync_folder
 from consilium.runtime.logging.throttle import LogThrottle
 
 if TYPE_CHECKING:
@@ -239,7 +239,7 @@ class SqliteBackend(Backend):
 
     def create(self) -> None:
         self.path.parent.mkdir(0o700, parents=True, exist_ok=True)
-        if not self.path.exists():  # Closing a second descriptor would drop this process's locks on the file.
+        if not exists(self.path):  # Closing a second descriptor would drop this process's locks on the file.
             self.path.touch(SECRET_MODE)
         with self.connection() as connection:
             connection.exec_driver_sql("PRAGMA journal_mode = WAL")
@@ -247,7 +247,7 @@ class SqliteBackend(Backend):
         sync_folder(self.path.parent.parent)
 
     def has_table(self, name: str) -> bool:
-        return self.path.exists() and super().has_table(name)
+        return exists(self.path) and super().has_table(name)
 
     @staticmethod
     def insert(table: sa.Table) -> sqlite.Insert:

@@ -18,6 +18,7 @@ from consilium.database.layout import ID_FILE
 from consilium.database.opening import backends_of
 from consilium.database.schema import IDENTITY, IMPORTED_FILES, PATIENT, STORES, SUSPENSIONS, StoreSchema
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 
 PROBE_BYTES: Final = 64 * 1024
 FAULTS_MAX: Final = 20
@@ -43,7 +44,7 @@ def probe(config: Config, schemas: Sequence[StoreSchema]) -> list[str]:
     with ExitStack() as stack:
         stack.callback(main_store.close)
         stack.callback(key_store.close)
-        if not main_store.has_table(IDENTITY.name) and not id_file.exists():
+        if not main_store.has_table(IDENTITY.name) and not exists(id_file):
             return []
         for backend, table in (
             (main_store, IDENTITY),
@@ -57,7 +58,7 @@ def probe(config: Config, schemas: Sequence[StoreSchema]) -> list[str]:
             if identity_row is None:
                 raise Refused("database.missing", f"{main_store.name}: the table {IDENTITY.name} is empty")
             if identity_row.moved_to or (
-                id_file.exists() and id_file.read_bytes().strip() != identity_row.id.encode()
+                exists(id_file) and id_file.read_bytes().strip() != identity_row.id.encode()
             ):
                 raise Refused(
                     "database.foreign", f"{main_store.name} is not this institution's current database"

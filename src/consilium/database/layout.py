@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from consilium.config.loader import Config
+from consilium.runtime.files import exists
 
 COMMITS_TABLE: Final = "database_commits"
 """The table in which writers on PostgreSQL note their commits. It belongs to no store, and no backup has it."""
@@ -20,4 +21,4 @@ ID_FILE: Final = "database.id"
 def was_created(config: Config) -> bool:
     """Return whether the institution has, or should have, a database."""
     folder = config.folder
-    return bool(config.database.url) or (folder / ID_FILE).exists() or (folder / FOLDER / DATA_FILE).exists()
+    return bool(config.database.url) or exists(folder / ID_FILE) or exists(folder / FOLDER / DATA_FILE)

@@ -25,7 +25,7 @@ from consilium.database.errors import CODES
 from consilium.database.schema import IMPORTED_FILES, StoreSchema
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import exclusive_folder_lock, sync_folder, write_atomically
+from consilium.runtime.files import exclusive_folder_lock, exists, sync_folder, write_atomically
 
 if TYPE_CHECKING:
     from consilium.config.loader import Config
@@ -66,11 +66,11 @@ def import_files(database: DatabasePort, schema: StoreSchema, paths: Iterable[Pa
     _unmark_destroyed(database)
     module = import_module(schema.legacy)
     existing_paths = (
-        path for path in (module.paths(database.config) if paths is None else paths) if path.exists()
+        path for path in (module.paths(database.config) if paths is None else paths) if exists(path)
     )
     while batch := list(islice(existing_paths, PATHS_PER_TRANSACTION)):
         with exclusive_folder_lock(database.folder):
-            batch = [path for path in batch if path.exists()]  # Another process may have been faster.
+            batch = [path for path in batch if exists(path)]  # Another process may have been faster.
             _request_erasures(database)
             with database.write() as transaction, transaction.admitting_erased():
                 for path in batch:
@@ -80,7 +80,7 @@ def import_files(database: DatabasePort, schema: StoreSchema, paths: Iterable[Pa
             _request_erasures(database)  # The node may have answered the first request before the commit.
             for path in batch:
                 destroy(path)
-            for folder in {path.parent for path in batch if path.parent.exists()}:
+            for folder in {path.parent for path in batch if exists(path.parent)}:
                 sync_folder(folder)
         _unmark_destroyed(database)
         count += len(batch)
@@ -92,13 +92,13 @@ def waiting_files(config: Config, schemas: Iterable[StoreSchema]) -> Iterator[Pa
     for schema in schemas:
         if schema.legacy is not None:
             yield from islice(
-                (path for path in import_module(schema.legacy).paths(config) if path.exists()), 1
+                (path for path in import_module(schema.legacy).paths(config) if exists(path)), 1
             )
 
 
 def _request_erasures(database: DatabasePort) -> None:
     """Ask the node to apply the ledger's erasures again, because the files can hold patients whom it has erased."""
-    if database.config is not None and database.config.data_dir.is_dir():
+    if database.config is not None and exists(database.config.data_dir):
         write_atomically(database.config.data_dir / RESTORED_FILE, b"")
 
 
@@ -155,7 +155,7 @@ def _unmark_destroyed(database: DatabasePort) -> None:
         paths_by_hash = {
             row.mark: database.folder / os.fsdecode(transaction.decrypt(row.path)) for row in rows
         }
-    if stale_hashes := [path_hash for path_hash, path in paths_by_hash.items() if not path.exists()]:
+    if stale_hashes := [path_hash for path_hash, path in paths_by_hash.items() if not exists(path)]:
         with database.write() as transaction:
             transaction.execute(IMPORTED_FILES.delete().where(IMPORTED_FILES.c.mark.in_(stale_hashes)))
 

@@ -71,7 +71,7 @@ def _open_standalone(folder: Path, wallet: Wallet | None) -> Database:
     with _disk_errors(folder):
         folder.mkdir(0o700, exist_ok=True)
         with files.exclusive_folder_lock(folder):
-            if not key_file.exists() and not (folder / KEYS_FILE).exists():
+            if not files.exists(key_file) and not files.exists(folder / KEYS_FILE):
                 files.create_token(key_file)
     main_store, key_backend = SqliteBackend(folder / DATA_FILE), SqliteBackend(folder / KEYS_FILE)
     return _open(main_store, key_backend, folder, files.load_token(key_file).encode(), None, wallet)
@@ -89,9 +89,11 @@ def _open(
     with ExitStack() as on_failure, _disk_errors(folder):
         on_failure.callback(main_store.close)
         on_failure.callback(key_backend.close)
-        with nullcontext() if id_file.exists() else files.exclusive_folder_lock(folder):
+        with nullcontext() if files.exists(id_file) else files.exclusive_folder_lock(folder):
             expected_id = (
-                id_file.read_text(encoding="ascii", errors="replace").strip() if id_file.exists() else None
+                id_file.read_text(encoding="ascii", errors="replace").strip()
+                if files.exists(id_file)
+                else None
             )
             if not main_store.has_table(IDENTITY.name):
                 if expected_id is not None:

@@ -73,7 +73,7 @@ def create_folder(config: Config) -> None:
     with contextlib.suppress(OSError, Refused):
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         link_to_node(config, folder)
-        if not (folder / PASSPHRASE_FILE).exists():
+        if not files.exists(folder / PASSPHRASE_FILE):
             files.create_secret(folder / PASSPHRASE_FILE, secrets.token_hex(PASSPHRASE_BYTES))
 
 
@@ -88,4 +88,4 @@ def link_to_node(config: Config, folder: Path) -> None:
 def folder_passphrase(folder: Path) -> str:
     """Return the passphrase in a wallet folder, or an empty string if it has none. Raises Refused `config.*`."""
     file = folder / PASSPHRASE_FILE
-    return files.read_secret(file) if file.exists() else ""
+    return files.read_secret(file) if files.exists(file) else ""

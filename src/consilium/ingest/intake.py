@@ -200,7 +200,7 @@ class FolderAccounts:
         """Return the patient's wallet, creating it if necessary. Raises Refused `wallet.*`."""
         with files.exclusive_folder_lock(self._folder):  # Concurrent imports must not create two wallets.
             path = self.path(key)
-            if path.exists():
+            if files.exists(path):
                 return self._wallet_cache.at(path)
             wallet = Wallet.create("patient", identity.PATIENT)
             path = self._folder / wallet_name(wallet.identity, key)
@@ -210,7 +210,7 @@ class FolderAccounts:
 
     def find_account(self, key: PatientKey) -> bytes | None:
         """Return the identity of the patient's wallet, or None if it does not exist."""
-        return self.patient(key).identity if self.path(key).exists() else None
+        return self.patient(key).identity if files.exists(self.path(key)) else None
 
     def save(self, key: PatientKey, wallet: Wallet) -> None:
         """Overwrite the patient's wallet file."""
@@ -219,7 +219,7 @@ class FolderAccounts:
     def path(self, key: PatientKey) -> Path:
         """Return the path of the patient's wallet."""
         name = self._names.get(key)
-        if name is not None and (self._folder / name).exists():
+        if name is not None and files.exists(self._folder / name):
             return self._folder / name
         path = wallet_path(self._folder, key)  # This lists the whole folder.
         self._names[key] = path.name

@@ -210,6 +210,8 @@ def exists(path: Path) -> bool:
         if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
             raise
         return False
+    except ValueError:  # No file has a name with a null character.
+        return False
     return True
 
 
@@ -226,7 +228,7 @@ def unmounted(folder: Path) -> str:
     empty string.
     """
     try:
-        while not folder.exists():
+        while not exists(folder):
             folder = folder.parent
         return "" if names_in(folder) else f"; {folder} is empty, as it is while its disk is not mounted"
     except OSError:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from consilium.ledger.errors import Refused
 from consilium.runtime import disk_errors
+from consilium.runtime.files import exists
 
 
 def lock_folder(folder: Path) -> int:
@@ -38,7 +39,7 @@ def folder_lock(folder: Path) -> Iterator[None]:
 
     A missing folder needs no lock. Raises `Refused` (`store.locked`).
     """
-    if not folder.exists():
+    if not exists(folder):
         yield
         return
     descriptor = lock_folder(folder)

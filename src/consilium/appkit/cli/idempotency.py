@@ -33,7 +33,7 @@ from consilium.client.transactions.outbox import Outbox, Outcome
 from consilium.client.user_files import SECRET_MODE, private_folder, write_over
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
-from consilium.runtime.files import exclusive_folder_lock
+from consilium.runtime.files import exclusive_folder_lock, exists
 
 if TYPE_CHECKING:
     from consilium.appkit.cli.idempotency_table import EntryRow
@@ -150,7 +150,7 @@ class _EntryFile:
         return self._load()
 
     def _load(self) -> OutboxEntry | None:
-        if self.path.exists():
+        if exists(self.path):
             return read_entry(self.path)
         reported_path = self.path.with_suffix(TOLD)
         with suppress(FileNotFoundError):
@@ -237,7 +237,7 @@ class _DatabaseEntry:
 
 def _holds_entry(path: Path, entry: OutboxEntry) -> bool:
     """Return whether the file still holds this entry, and not one that another command has saved since."""
-    return path.exists() and read_entry(path) == entry
+    return exists(path) and read_entry(path) == entry
 
 
 async def _resume(

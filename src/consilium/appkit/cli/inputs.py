@@ -297,7 +297,7 @@ def open_wallet_to_change(
     if not wallet_file.is_file():
         raise Refused("wallet.missing", f"{path}: there is no such file")
     folder_passphrase_file = wallet_file.parent / PASSPHRASE_FILE
-    is_managed = WALLET_NAME.fullmatch(wallet_file.name) is not None and folder_passphrase_file.exists()
+    is_managed = WALLET_NAME.fullmatch(wallet_file.name) is not None and files.exists(folder_passphrase_file)
     passphrase_text = external_passphrase(wallet_file) or passphrase(
         folder_passphrase_file if is_managed else passphrase_file, str(wallet_file)
     )
@@ -310,7 +310,7 @@ def find_wallet(path: Path) -> Path:
     Raises:
         Refused: `cli.ambiguous` if several wallets match.
     """
-    if path.exists() or not ACCOUNT_PREFIX.fullmatch(path.name):
+    if files.exists(path) or not ACCOUNT_PREFIX.fullmatch(path.name):
         return path
     matches = sorted(path.parent.glob(f"{path.name}*-*.wallet"))
     if len(matches) > 1:

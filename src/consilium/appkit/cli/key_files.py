@@ -18,6 +18,7 @@ from consilium.client.session import ApprovalNeeded, RefusedByLedger
 from consilium.client.user_files import SECRET_MODE, private_folder, write_new
 from consilium.client.wallet.key_choice import NO_ONLINE_KEY
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 
 
 @contextmanager
@@ -52,7 +53,7 @@ def write_secrets(folder: Path, contents_by_name: Mapping[str, bytes]) -> list[P
     Raises:
         Refused: `cli.unwritable`.
     """
-    created_paths = [] if folder.exists() else [folder]
+    created_paths = [] if exists(folder) else [folder]
     try:
         private_folder(folder)
         for name, content in contents_by_name.items():

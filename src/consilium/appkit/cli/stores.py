@@ -16,6 +16,7 @@ from consilium.client.wallet import Wallet
 from consilium.config.layout import CONFIG_FILE
 from consilium.contracts.people import identity
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 
 if TYPE_CHECKING:
     from consilium.client.session import Session
@@ -69,7 +70,7 @@ class StoreLocation:
         if self.node is None or folder is None or folder.resolve() != self.path.parent.resolve():
             return self._remove_empty_folder(open_at(self.path, schema, None, files))
         # Only an existing database can tell whether the signer owns it.
-        if self.signer is not None and (folder / ID_FILE).exists():
+        if self.signer is not None and exists(folder / ID_FILE):
             try:
                 return self._remove_empty_folder(open_at(self.path, schema, self.signer, files))
             except Refused as refusal:

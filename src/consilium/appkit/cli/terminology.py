@@ -8,6 +8,7 @@ from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.appkit.cli.stores import LazyStore, StoreLocation
 from consilium.database.layout import ID_FILE
 from consilium.formats.terminology import Tables
+from consilium.runtime.files import exists
 
 if TYPE_CHECKING:
     from consilium.client.session import Session
@@ -32,7 +33,7 @@ async def terminology_of(source: Node | Database, session: Session | None = None
     else:
         node = cast("Node", source)
         folder = folder_of(node)
-        if folder is None or not (folder / ID_FILE).exists():
+        if folder is None or not exists(folder / ID_FILE):
             return Tables()
         location = StoreLocation(folder / "terminology", node, session.wallet if session else None)
     from consilium.database.terminology import load

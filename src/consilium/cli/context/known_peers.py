@@ -20,13 +20,14 @@ from consilium.config.staff_names import staff_address_book
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
 from consilium.runtime.display_names import KnownName, sanitise_name
+from consilium.runtime.files import exists
 
 STATUS_TIMEOUT_S: Final = 3.0
 
 
 def of_folder(config: Config) -> tuple[list[KnownName], bool]:
     """Return the institutions named in a node's files, and whether they include all of its peers."""
-    if not config.genesis_path.exists():
+    if not exists(config.genesis_path):
         return [], False
     institutions_by_key = {
         validator.key: validator.institution

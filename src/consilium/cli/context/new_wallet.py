@@ -20,6 +20,7 @@ from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 
 
 def move_to_new_wallet(
@@ -40,14 +41,14 @@ def move_to_new_wallet(
     If a second institution must first approve the new key, keep the wallet in `OUT.pending` for the next run.
     Return the command's JSON output.
     """
-    if out.exists():
+    if exists(out):
         raise Refused("wallet.exists", f"{out} exists")
     node_target = target(node)
     custodian_nodes = custodian_targets(custodian)
     old_wallet = open_wallet(wallet_file, passphrase_file)
     new_passphrase = passphrase(new_passphrase_file, f"the new wallet {out}", confirm=True)
     patient, pending_file = speaks_for or old_wallet.identity, out.with_name(f"{out.name}.pending")
-    is_resumed = new_wallet_file is None and pending_file.exists()
+    is_resumed = new_wallet_file is None and exists(pending_file)
     if is_resumed:
         new_wallet = wallets.load(pending_file, new_passphrase)
         if new_wallet.identity != patient:

@@ -96,7 +96,7 @@ class Target:
             Refused: `clock.*` if the environment selects another network's test clock.
         """
         async with self.client() as rpc:
-            if self.config is not None and self.config.genesis_path.exists():
+            if self.config is not None and files.exists(self.config.genesis_path):
                 genesis = ceremony.read_genesis(self.config.genesis_path)
             else:
                 genesis = await rpc.genesis()
@@ -172,7 +172,7 @@ def target(folder_or_address: str) -> Target:
     """
     if folder_or_address.startswith(("http://", "https://")):
         return Target(folder_or_address)
-    if _ADDRESS.fullmatch(folder_or_address) and not Path(folder_or_address).exists():
+    if _ADDRESS.fullmatch(folder_or_address) and not files.exists(Path(folder_or_address)):
         return Target(f"http://{folder_or_address}")
     config = node_config(Path(folder_or_address))
     return Target(rpc_url(config), files.load_token(config.token_path), config)

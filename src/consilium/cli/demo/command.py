@@ -14,6 +14,7 @@ from consilium.appkit.cli import options
 from consilium.appkit.cli.output import Report, example, reporting
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 
 EPILOG = example(
     "consilium demo",
@@ -123,7 +124,7 @@ def _stop(report: Report, folder: Path | None) -> None:
 
     demo_folder = _absolute(folder or default_demo_folder())
     with lock_demo_folder(demo_folder):
-        folder_existed = demo_folder.exists()
+        folder_existed = exists(demo_folder)
         stopped_count = remove_network(demo_folder)
     report.console.print(
         f"{stopped_count} hospitals stopped, and {display_path(demo_folder)} was deleted."

@@ -16,6 +16,7 @@ from typing import Final
 
 from consilium.config.layout import DEMO_NETWORK
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 from consilium.testkit.cluster import processes
 from consilium.testkit.cluster.folder import GENESIS_FILE, NodeFolder, cluster_genesis, open_cluster
 
@@ -76,7 +77,7 @@ def require_free(folder: Path) -> None:
     Raises `Refused` (`demo.folder_taken`, `demo.unwritable`).
     """
     try:
-        is_occupied = folder.exists() and (not folder.is_dir() or any(folder.iterdir()))
+        is_occupied = exists(folder) and (not folder.is_dir() or any(folder.iterdir()))
     except OSError as error:
         raise Refused("demo.unwritable", f"{folder}: {error.strerror}") from None
     if is_occupied:
@@ -93,7 +94,7 @@ def remove_network(folder: Path) -> int:
     Raises:
         Refused: `demo.folder_taken` if the folder is not a demo network.
     """
-    if not folder.exists():
+    if not exists(folder):
         return 0
     if not is_demo(folder):
         if folder.is_dir() and not any(folder.iterdir()):

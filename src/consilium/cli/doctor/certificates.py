@@ -17,7 +17,7 @@ from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, secrets
 from consilium.ledger.errors import Refused
 from consilium.node.membership.keys.expiry import CERTIFICATE, CHAIN_BYTES_MAX, of_certificate
-from consilium.runtime.files import read_bounded
+from consilium.runtime.files import exists, read_bounded
 from consilium.runtime.net.certificate import Certificate
 from consilium.runtime.net.listener import is_address
 
@@ -106,7 +106,7 @@ def key_pairs(node: ExaminedNode) -> Iterator[Finding]:
         except Refused as refusal:
             fix_command = (
                 served_certificate.renewal()
-                if served_certificate.chain.exists() and served_certificate.key.exists()
+                if exists(served_certificate.chain) and exists(served_certificate.key)
                 else ""
             )
             yield Finding(refusal.code, refusal.detail, fix_command)

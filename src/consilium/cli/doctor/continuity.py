@@ -16,6 +16,7 @@ from consilium.config.layout import wallet_path
 from consilium.node.backup.keys import is_classical
 from consilium.node.backup.upgrade import upgrade_warning
 from consilium.runtime.clock import wall_ms
+from consilium.runtime.files import exists
 
 ARCHIVES_MIN: Final = 2
 
@@ -67,7 +68,7 @@ def backup_key(node: ExaminedNode) -> Iterator[Finding]:
 def history(node: ExaminedNode) -> Iterator[Finding]:
     """An institution's node has the full event history, which it needs to list records and consents."""
     base_height = events_base_height(node.status or {})
-    if base_height and wallet_path(node.config).exists():
+    if base_height and exists(wallet_path(node.config)):
         yield Finding(
             "chain.before_snapshot",
             f"this node cannot open charts until it has fetched the events up to height {base_height}; see the "

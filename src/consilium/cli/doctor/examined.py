@@ -28,7 +28,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.node.membership.genesis.ceremony import read_card
 from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS, read_genesis
-from consilium.runtime.files import load_node_public_key
+from consilium.runtime.files import exists, load_node_public_key
 from consilium.runtime.locks import folder_lock
 
 STATUS_TIMEOUT_S: Final = 3.0
@@ -69,7 +69,7 @@ class ExaminedNode:
     def disks(self) -> list[Path]:
         """The node's data folder and its store folders, if they exist. Each may be on a separate disk."""
         data_dir = self.config.data_dir
-        return [path for path in (data_dir, *(data_dir / name for name in FOLDERS)) if path.exists()]
+        return [path for path in (data_dir, *(data_dir / name for name in FOLDERS)) if exists(path)]
 
     @cached_property
     def process(self) -> int | None:
@@ -168,7 +168,7 @@ class ExaminedNode:
         Raises `Refused` (`founding.bad_card`).
         """
         card_path = self.config.folder / CARD_FILE
-        return read_card(card_path).peer if card_path.exists() else None
+        return read_card(card_path).peer if exists(card_path) else None
 
     @cached_property
     def _probes(self) -> list[PeerProbeResult]:

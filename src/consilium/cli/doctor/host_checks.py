@@ -20,6 +20,7 @@ from consilium.node.membership.genesis.ceremony import read_card
 from consilium.node.stores.disk import CHAIN_FOLDER, SUPERSEDED_SUFFIX
 from consilium.node.stores.space import CompactionSettings
 from consilium.p2p.dialer import SHUT_OUT
+from consilium.runtime.files import exists
 from consilium.runtime.net.ports import LOOPBACK, first_free
 from consilium.storage.leveldb import OPEN_FILES_MAX, OPEN_FILES_MIN
 
@@ -58,7 +59,7 @@ def disk_space(node: ExaminedNode) -> Iterator[Finding]:
 def syncing(node: ExaminedNode) -> Iterator[Finding]:
     """The disk syncs a vote within 100 ms."""
     if (
-        node.config.data_dir.exists()
+        exists(node.config.data_dir)
         and (took_ms := node.machine.sync_ms(node.config.data_dir)) > SYNC_SLOW_MS
     ):
         yield Finding("disk.slow", f"{node.config.data_dir}: {took_ms:.0f} ms to sync 4 KiB")

@@ -22,6 +22,7 @@ from consilium.ledger.catalogue import CATALOGUE
 from consilium.node.membership.invitations.joining_node import KEPT_FILE
 from consilium.p2p.dialer import OTHER_NODE, SHUT_OUT
 from consilium.p2p.handshake import Verdict
+from consilium.runtime.files import exists
 from consilium.runtime.net.listener import is_address, is_loopback
 
 FIRST_RELEASE: Final = "the first release"
@@ -139,7 +140,7 @@ def _is_rejection_expected(node: ExaminedNode) -> bool:
     A candidate awaiting a vote is known only to its inviter, and an observer only to the nodes that have its
     descriptor.
     """
-    if (node.config.folder / KEPT_FILE).exists():
+    if exists(node.config.folder / KEPT_FILE):
         return True
     has_reached_peer = node.connected or any(not probe.event for probe in node.peer_probes)
     return node.config.node.role == "observer" and bool(has_reached_peer)

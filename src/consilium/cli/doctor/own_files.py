@@ -23,7 +23,7 @@ from consilium.node.recovery.startup import DIVERGED
 from consilium.node.stores.disk import CHAIN_FOLDER, CONTRADICTED_FILE, open_stores
 from consilium.node.stores.fork_record import open_fork
 from consilium.runtime.disk_errors import damage
-from consilium.runtime.files import NAMES_OF_DISKS, read_encrypted_key, read_secret
+from consilium.runtime.files import NAMES_OF_DISKS, exists, read_encrypted_key, read_secret
 
 CHECKED_FILES_MAX: Final = 10_000
 """The maximum number of files whose owner is checked. Ownership problems usually affect many files, so a sample finds
@@ -43,11 +43,11 @@ def config_completeness(node: ExaminedNode) -> Iterator[Finding]:
     """The configuration file is not truncated."""
     config, path = node.config, node.config.folder / CONFIG_FILE
     # Even if a node holds no key shares, its file contains this key, empty or commented out.
-    if config.custodian.wallet_file or not (config.folder / WALLET_FILE).exists():
+    if config.custodian.wallet_file or not exists(config.folder / WALLET_FILE):
         return
     if "wallet_file" not in path.read_text("utf-8"):
         missing_settings = {"custodian.wallet_file": WALLET_FILE}
-        if (config.folder / PASSPHRASE_FILE).exists():
+        if exists(config.folder / PASSPHRASE_FILE):
             missing_settings["custodian.passphrase_file"] = PASSPHRASE_FILE
         if node.own_peer is not None and not config.p2p.port:
             missing_settings["p2p.port"] = str(node.own_peer.port)
@@ -67,11 +67,11 @@ def config_completeness(node: ExaminedNode) -> Iterator[Finding]:
 def owners(node: ExaminedNode) -> Iterator[Finding]:
     """All of the node's files belong to the user who runs this command."""
     machine, config = node.machine, node.config
-    if not config.key_path.exists():
+    if not exists(config.key_path):
         return
     owner = machine.user_of(config.key_path)
     root_folders = [
-        root_folder for root_folder in dict.fromkeys((config.folder, config.data_dir)) if root_folder.exists()
+        root_folder for root_folder in dict.fromkeys((config.folder, config.data_dir)) if exists(root_folder)
     ]
     foreign_paths = (
         path
@@ -124,7 +124,7 @@ def secrets(node: ExaminedNode) -> Iterator[Finding]:
         yield finding_from_error(node, refusal)
     for name in (config.rpc.tls_key, config.gateway.tls_key):
         path = config.folder / name
-        if name and path.exists() and (mode := stat.S_IMODE(path.stat().st_mode)) & 0o007:
+        if name and exists(path) and (mode := stat.S_IMODE(path.stat().st_mode)) & 0o007:
             yield finding_from_error(
                 node, Refused("config.insecure_file", f"{path}: mode {mode:04o}; expected 0600")
             )
@@ -149,16 +149,16 @@ def genesis(node: ExaminedNode) -> Iterator[Finding]:
 def contradiction(node: ExaminedNode) -> Iterator[Finding]:
     """The node's chain matches the one that the network agreed on."""
     marker_path = node.config.data_dir / CHAIN_FOLDER / CONTRADICTED_FILE
-    if marker_path.exists() and (fork := open_fork(node.config)) is not None:
+    if exists(marker_path) and (fork := open_fork(node.config)) is not None:
         yield Finding(
             Forked.code, fork.reason, shell_command(["consilium", "network", "lost-changes", node.folder])
         )
-    elif marker_path.exists() and (
+    elif exists(marker_path) and (
         marker_text := marker_path.read_text("utf-8", errors="replace").strip()
     ).startswith(DIVERGED):
         command = shell_command(["consilium", "network", "lost-changes", node.folder])
         yield Finding(DIVERGED, marker_text.removeprefix(f"{DIVERGED}: "), command)
-    elif marker_path.exists():
+    elif exists(marker_path):
         fix_command = shell_command(["consilium", "node", "resync", node.folder])
         yield Finding("chain.contradicted", marker_text, fix_command)
 

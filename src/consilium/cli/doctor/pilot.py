@@ -25,6 +25,7 @@ from consilium.config.safeguards import is_on_node_disk, missing_safeguards
 from consilium.ledger.errors import Refused
 from consilium.node.backup.keys import find_recovery_keys
 from consilium.runtime.edited_files import read_toml
+from consilium.runtime.files import exists
 
 _SETTINGS: Final = {
     "node.require_hybrid_calls": "recorded calls may not resist a quantum computer",
@@ -75,7 +76,7 @@ def warnings(node: ExaminedNode) -> list[str]:
     """Return the gaps that are no findings, for an institution that runs a pilot or is in strict mode."""
     with suppress(Refused, OSError):  # A finding already reports a file that cannot be read.
         is_pilot = _is_pilot(node)
-        if is_pilot or (node.config.node.strict and wallet_path(node.config).exists()):
+        if is_pilot or (node.config.node.strict and exists(wallet_path(node.config))):
             return [gap.instruction for gap in gaps(node) if not (is_pilot and gap.is_refused)]
     return []
 
@@ -101,7 +102,7 @@ def _setting_gaps(config: Config) -> Iterator[Gap]:
 
     yield from (Gap(problem, True) for problem in missing_safeguards(config))
     settings_path = config.folder / SETTINGS_FILE
-    table = read_toml(settings_path, CONFIG_BYTES_MAX).document if settings_path.exists() else {}
+    table = read_toml(settings_path, CONFIG_BYTES_MAX).document if exists(settings_path) else {}
     for key in ("recovery", "patient_login"):
         table = table[key] if isinstance(table.get(key), dict) else {}
     conditions = {

@@ -20,7 +20,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.app.startup import PASSPHRASE_VARIABLE
 from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS, PROMISE_FOLDER
 from consilium.runtime.clock import CLOCK_VARIABLE
-from consilium.runtime.files import names_in
+from consilium.runtime.files import exists, names_in
 
 _FILE: Final = re.compile(r"(?P<file>/.*?): ")
 _KEY: Final = re.compile(r"/.*?: line \d+: \[(?P<section>\w+)\] (?P<key>\w+)")
@@ -100,7 +100,7 @@ def _suggest_migration(node: ExaminedNode, detail: str) -> str:
 
 def _suggest_passphrase_source(node: ExaminedNode, detail: str) -> str:
     if PASSPHRASE_VARIABLE in detail:
-        if not (node.config.folder / PASSPHRASE_FILE).exists():
+        if not exists(node.config.folder / PASSPHRASE_FILE):
             return f"read -rs {PASSPHRASE_VARIABLE} && export {PASSPHRASE_VARIABLE}"
         return shell_command(
             ["consilium", "node", "set", node.folder, f"custodian.passphrase_file={PASSPHRASE_FILE}"]

@@ -14,6 +14,7 @@ from consilium.config.institution_wallet import open_wallet
 from consilium.config.sections.node import LISTENERS_MIN
 from consilium.database.layout import ID_FILE
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 
 PAYER_ROLE = "claims.claims-reviewer"
 
@@ -51,7 +52,7 @@ async def _is_payer(node: ExaminedNode) -> bool:
     """Ask the applications. A member without a database has covered nobody, and has no staff."""
     from consilium.database import open_database
 
-    if not (node.config.folder / ID_FILE).exists():
+    if not exists(node.config.folder / ID_FILE):
         return False
     wallet = open_wallet(node.config)
     async with AsyncExitStack() as stack:

@@ -24,6 +24,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
+from consilium.runtime.files import exists
 
 RPC_TIMEOUT_S: Final = 10.0
 
@@ -36,7 +37,7 @@ def warnings(node: ExaminedNode) -> list[str]:
     with suppress(Refused, OSError):  # A finding already reports a configuration that cannot be read.
         if node.status is None or node.config.node.is_remote:
             return []
-        if node.status.get("institution") and wallet_path(node.config).exists():
+        if node.status.get("institution") and exists(wallet_path(node.config)):
             return asyncio.run(_examine(node, bytes.fromhex(node.status["institution"])))
     return []
 

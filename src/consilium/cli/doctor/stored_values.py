@@ -17,6 +17,7 @@ from consilium.database.layout import was_created
 from consilium.formats import dates
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
+from consilium.runtime.files import exists
 
 if TYPE_CHECKING:
     from consilium.database import Database
@@ -49,9 +50,9 @@ def _in_files(node: ExaminedNode) -> Iterator[str]:
     from consilium.gateway.workflows.oversight.routes import with_built_in
 
     folder = node.config.folder
-    if (folder / FOLDER).exists():
+    if exists(folder / FOLDER):
         yield from Library(folder).doubtful_values(dates.day_of(wall_ms()))
-    if (folder / SETTINGS_FILE).exists():
+    if exists(folder / SETTINGS_FILE):
         try:
             yield from ApplicationSettings(folder, with_built_in(plugins.routes())).doubtful_values()
         except Refused as refusal:

@@ -71,7 +71,7 @@ def init(
     """
     config = node_config(node)
     settings, contents_by_name = gateway_files(config, node_url, node_ca)
-    if folder.exists():
+    if files.exists(folder):
         raise Refused("cli.bad_value", f"{folder} exists; name a new folder")
     with ExitStack() as on_failure:
         on_failure.callback(shutil.rmtree, folder, ignore_errors=True)
@@ -141,7 +141,7 @@ def _require_shareable(config: Config) -> None:
             "config.invalid_value",
             "[gateway] url: set the load balancer's address, such as https://fhir.st-anna.example/fhir",
         )
-    if not config.ports_path.exists():
+    if not files.exists(config.ports_path):
         raise Refused(
             "rpc.unreachable", "start the node first, because the gateway needs its portal's address"
         )
@@ -172,7 +172,7 @@ def _optional_names(node_folder: Path) -> list[str]:
     paths += [
         Path(library.FOLDER, path.name) for path in sorted((node_folder / library.FOLDER).glob("*.json"))
     ]
-    if (node_folder / SETTINGS_FILE).exists():
+    if files.exists(node_folder / SETTINGS_FILE):
         with suppress(Refused):  # The gateway reports invalid settings, and does not start with them.
             paths += map(Path, ApplicationSettings(node_folder, with_built_in(plugins.routes())).file_names())
     return [str(path) for path in paths if not path.is_absolute() and ".." not in path.parts]
@@ -197,6 +197,6 @@ def _copied_files(config: Config, settings: dict[str, dict[str, Any]]) -> dict[s
     if (wallets_folder := wallet_folder.folder_of(config)) is not None:
         wallet_folder.create_folder(config)
         settings["intake"]["patients_folder"] = WALLETS_FOLDER
-        if (passphrase_path := wallets_folder / wallet_folder.PASSPHRASE_FILE).exists():
+        if files.exists(passphrase_path := wallets_folder / wallet_folder.PASSPHRASE_FILE):
             sources_by_name[f"{WALLETS_FOLDER}/{passphrase_path.name}"] = passphrase_path
     return sources_by_name

@@ -28,6 +28,7 @@ from consilium.contracts.people import identity
 from consilium.gateway import errors  # noqa: F401 (declares `smart.unknown_person`)
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
+from consilium.runtime.files import exists
 
 if TYPE_CHECKING:
     from consilium.gateway.protocols.applications.roles import StaffRoles
@@ -187,7 +188,7 @@ async def create_wallet(
 
 def _saved_wallet(person: Person, path: Path, passphrase_file: Path | None) -> Wallet:
     """Save a new wallet for a person, or open the one that an interrupted run has saved. This blocks."""
-    if path.exists():
+    if exists(path):
         if (wallet := open_wallet(path, passphrase_file)).identity != person.practitioner:
             raise Refused("wallet.exists", f"{path} belongs to someone other than {person.subject}")
         return wallet

@@ -55,7 +55,7 @@ from consilium.ledger.crypto import KEY_BYTES
 from consilium.ledger.errors import Refused
 from consilium.node.membership.keys.rotation import Replacement, replace_keys
 from consilium.runtime.edited_files import read_edited
-from consilium.runtime.files import SECRET_MODE, write_atomically
+from consilium.runtime.files import SECRET_MODE, exists, write_atomically
 from consilium.runtime.hardening import NEW_VARIABLE
 
 REQUEST_BYTES_MAX: Final = 4_096
@@ -86,7 +86,7 @@ def create(
 
     It never overwrites a file.
     """
-    if out.exists():
+    if exists(out):
         raise Refused("wallet.exists", f"{out} exists")
     new_passphrase = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
     try:
@@ -308,7 +308,7 @@ def restore(
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
     """Restore a wallet from its recovery words and the chain. It never overwrites a file."""
-    if out.exists():
+    if exists(out):
         raise Refused("wallet.exists", f"{out} exists")
     recovery_words = secret_words(words_file)
     new_passphrase = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
@@ -363,7 +363,7 @@ def as_pseudonym(
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
     """Derive a pseudonymous wallet for use at one institution. Only you can link it to your other identities."""
-    if out.exists():
+    if exists(out):
         raise Refused("wallet.exists", f"{out} exists")
     node_target = target(node)
     institution_id = where or node_target.institution().identity
@@ -556,7 +556,7 @@ def change_passphrase(
             f"{place}: a token or command provides the passphrase; use `consilium keys protect`",
         )
     path = place if config is None else wallet_path(config)
-    if not path.exists():
+    if not exists(path):
         raise Refused("cli.unreadable", f"{path}: there is no such wallet or folder")
     old_passphrase = passphrase(passphrase_file, str(path)) if config is None else wallet_passphrase(config)
     new_passphrase = passphrase(

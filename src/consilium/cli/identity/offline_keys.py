@@ -30,7 +30,7 @@ from consilium.config.pkcs11_token import TokenSigningKey
 from consilium.contracts.network.offline_key import GRACE_MS_MAX
 from consilium.ledger.crypto import KEY_BYTES
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import read_secret
+from consilium.runtime.files import exists, read_secret
 from consilium.runtime.hardening import PIN_VARIABLE
 
 ROLE: Final = "offline key"
@@ -77,7 +77,7 @@ class _KeyLocation:
     def create(self) -> offline_keys.OfflineKey:
         if self.path is None:
             return TokenSigningKey(self.module, self.token, self.label, self._pin(), create=True)
-        if self.path.exists():
+        if exists(self.path):
             raise Refused("wallet.exists", f"{self.path} exists")
         wallet = wallets.Wallet.create(ROLE, ROLE)
         secret = passphrase(self.passphrase_file, f"the offline key {self.path}", confirm=True)

@@ -107,7 +107,7 @@ def new_passphrase(config: Config, new_section: CustodianSection) -> str:
     new_config = msgspec.structs.replace(config, custodian=new_section)
     if new_section.pkcs11_module:
         return token_passphrase(new_config, create=True)
-    if new_section.passphrase_file and not (config.folder / new_section.passphrase_file).exists():
+    if new_section.passphrase_file and not files.exists(config.folder / new_section.passphrase_file):
         files.create_secret(config.folder / new_section.passphrase_file, secrets.token_hex(PASSPHRASE_BYTES))
     passphrase = sources.wallet_passphrase(new_config)
     if new_section.passphrase_command and sources.wallet_passphrase(new_config) != passphrase:

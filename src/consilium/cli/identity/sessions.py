@@ -19,6 +19,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.ledger.crypto import KEY_BYTES
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 
 app = group()
 
@@ -37,7 +38,7 @@ def _new_shift(
     out: Annotated[Path, variant(options.OutFile, "The shift's new wallet.", parser=None)],
     passphrase_file: options.PassphraseFile = None,
 ) -> Shift:
-    if out.exists():
+    if exists(out):
         raise Refused("wallet.exists", f"{out} exists")
     new_passphrase = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
     wallets.require_passphrase(new_passphrase, str(out))

@@ -15,6 +15,7 @@ from consilium.appkit.cli.output import ExitStatus, Report, example
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported_lookup
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 
 EPILOG = example("consilium inspect demo/node-0/genesis.json", "consilium inspect demo/node-0 --height 1")
 STANDARD_INPUT: Final = "-"
@@ -50,7 +51,7 @@ def _is_file(source: str) -> bool:
     if source == STANDARD_INPUT:
         return True
     is_address = source.startswith(("http://", "https://")) or re.fullmatch(r"\S+:[0-9]{1,5}", source)
-    return not Path(source).is_dir() and (Path(source).exists() or not is_address)
+    return not Path(source).is_dir() and (exists(Path(source)) or not is_address)
 
 
 def _inspect_file(source: str) -> dict[str, Any]:

@@ -48,6 +48,7 @@ from consilium.gateway.protocols.smart.client_registry import Clients
 from consilium.gateway.protocols.smart.clients import RETRIEVING_ARCHIVE_SCOPE, Client
 from consilium.node.membership.genesis import ceremony
 from consilium.runtime.edited_files import read_toml
+from consilium.runtime.files import exists
 
 
 def export_member(folder: Path) -> tuple[str, list[str]]:
@@ -75,7 +76,7 @@ def export_member(folder: Path) -> tuple[str, list[str]]:
             roles=StaffRoles(access.database).definitions(),
             clients={client_id: _registration(client) for client_id, client in sorted(clients.items())},
             applications=read_toml(applications_path, CONFIG_BYTES_MAX).document
-            if applications_path.exists()
+            if exists(applications_path)
             else {},
         )
     settings, notes = _settings(access.folder, is_pilot=bool(document.preset))

@@ -25,6 +25,7 @@ from consilium.node.membership.genesis import ceremony, terms
 from consilium.node.membership.genesis.ceremony import FoundingCard
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.edited_files import TomlFile, read_toml
+from consilium.runtime.files import exists
 
 
 class FoundersDocument(Table, frozen=True):
@@ -137,7 +138,7 @@ def read_founders(path: Path) -> Founders:
 def read_cards(file: TomlFile, names: Sequence[str]) -> tuple[list[FoundingCard], list[Path]]:
     """Return the cards that a file names, and the paths of those that have not arrived yet."""
     paths = [path_in(file, name) for name in names]
-    missing_paths = [path for path in paths if not path.exists()]
+    missing_paths = [path for path in paths if not exists(path)]
     return [ceremony.read_card(path) for path in paths if path not in missing_paths], missing_paths
 
 

@@ -39,6 +39,7 @@ from consilium.gateway.workflows.oversight.routes import with_built_in
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
 from consilium.runtime.edited_files import TomlFile, read_toml
+from consilium.runtime.files import exists
 from consilium.runtime.net.key_exchange import offers_hybrid
 
 Settings = dict[str, dict[str, Any]]
@@ -249,7 +250,7 @@ def is_path(section: str, key: str, value: object) -> bool:
 def stored_settings(folder: Path) -> Settings:
     """Return the values in a folder's `consilium.toml`, without defaults and the environment."""
     path = folder / CONFIG_FILE
-    return read_toml(path, CONFIG_BYTES_MAX).document if path.exists() else {}
+    return read_toml(path, CONFIG_BYTES_MAX).document if exists(path) else {}
 
 
 def _pilot_problems(member: Member) -> list[str]:

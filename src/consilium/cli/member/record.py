@@ -37,7 +37,7 @@ class Record(msgspec.Struct, frozen=True):
 def read_record(folder: Path) -> Record | None:
     """Return a folder's record, or None if no file was ever applied to it. Raises Refused `config.*`."""
     path = folder / RECORD_FOLDER / RECORD_FILE
-    if not path.exists():
+    if not files.exists(path):
         return None
     try:
         return msgspec.json.decode(files.read_bounded(path, RECORD_BYTES_MAX), type=Record)

@@ -23,6 +23,7 @@ from consilium.database import Database, open_database
 from consilium.database.layout import ID_FILE
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
+from consilium.runtime.files import exists
 
 NAMES_SHOWN_MAX: Final = 10
 
@@ -82,12 +83,12 @@ class Access:
     @property
     def exists(self) -> bool:
         """Whether the node's folder has its keys. In a dry run, it may not."""
-        return (self.folder / CARD_FILE).exists()
+        return exists(self.folder / CARD_FILE)
 
     @property
     def has_joined(self) -> bool:
         """Whether the node belongs to a network."""
-        return self.exists and self.config.genesis_path.exists()
+        return self.exists and exists(self.config.genesis_path)
 
     @property
     def config(self) -> Config:
@@ -108,7 +109,7 @@ class Access:
     @property
     def has_database(self) -> bool:
         """Whether the institution's database exists. Reading a missing one would create it."""
-        return (self.folder / ID_FILE).exists()
+        return exists(self.folder / ID_FILE)
 
     @property
     def database(self) -> Database:

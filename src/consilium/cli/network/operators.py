@@ -27,6 +27,7 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import DIGEST_BYTES, KEY_BYTES, SigningKey
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
+from consilium.runtime.files import exists
 
 app = group()
 
@@ -47,7 +48,7 @@ def _accepting_key(
     passphrase_file: options.PassphraseFile = None,
     is_new: Annotated[bool, option("--create", "Create the wallet if its file does not exist.")] = False,
 ) -> SigningKey:
-    if not is_new or wallet_file.exists():
+    if not is_new or exists(wallet_file):
         return _operator_key(wallet_file, passphrase_file)
     wallet = wallets.Wallet.create("operator", "practitioner")
     wallets.save(

@@ -32,6 +32,7 @@ from consilium.ledger.receipt import Proved, verify_receipt
 from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX, Statement, decode_receipt
 from consilium.ledger.state import STATE_KEY_BYTES_MAX
 from consilium.node.membership.genesis import ceremony
+from consilium.runtime.files import exists
 
 app = group()
 
@@ -114,7 +115,7 @@ def _output_path(
     out: Annotated[Path, variant(options.OutFile, "The receipt file to write.", parser=None)],
     force: Annotated[bool, option("--force", "Overwrite the file if it exists.")] = False,
 ) -> Path:
-    if out.exists() and not force:
+    if exists(out) and not force:
         raise Refused("cli.unwritable", f"{out} exists: --force overwrites it")
     return out
 
@@ -339,7 +340,7 @@ def _verify_under_policy(
 ) -> Answer:
     policy_file, proof_files, logs_min, ca_file = witness_options
     policy, raw = read_policy(policy_file), _read_receipt(file)
-    if missing_files := [proof_file for proof_file in proof_files if not proof_file.exists()]:
+    if missing_files := [proof_file for proof_file in proof_files if not exists(proof_file)]:
         raise Refused(
             "cli.unreadable", f"{missing_files[0]} does not exist; `receipt extend --witnessed` writes it"
         )

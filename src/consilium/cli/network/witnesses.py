@@ -23,7 +23,7 @@ from consilium.client.witnessing.time_authority import CERTIFICATES_BYTES_MAX, v
 from consilium.config.layout import node_config
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
-from consilium.runtime.files import create_node_key, load_node_key
+from consilium.runtime.files import create_node_key, exists, load_node_key
 
 PAGE_BYTES_MAX: Final = 32 * 1024 * 1024
 
@@ -41,7 +41,7 @@ def key(folder: options.NodeFolder) -> Answer:
         )
     origin = origin_of(config.witnesses.origin, ceremony.read_genesis(config.genesis_path).chain_id)
     path = config.folder / config.witnesses.log_key_file
-    is_new = not path.exists()
+    is_new = not exists(path)
     try:
         signing_key = create_node_key(path) if is_new else load_node_key(path)
     except OSError as error:

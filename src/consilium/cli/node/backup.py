@@ -406,7 +406,7 @@ def _verify(report: Report, folder_or_url: str, token_file: Path | None, recover
 
 
 def _is_folder(folder_or_url: str) -> bool:
-    return Path(folder_or_url).exists() or ":" not in folder_or_url
+    return files.exists(Path(folder_or_url)) or ":" not in folder_or_url
 
 
 async def run_on_node(

@@ -22,6 +22,7 @@ from consilium.config.layout import CONFIG_FILE, wallet_path
 from consilium.config.loader import Config, variable_of
 from consilium.config.sections.stores import DatabaseSection
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 
 if TYPE_CHECKING:
     from consilium.database import Database, StoreSchema
@@ -149,7 +150,7 @@ def migrate_database(config: Config) -> tuple[dict[str, int], int, dict[str, int
     from consilium.node.app.erasures import reapply_erasures
     from consilium.node.stores.disk import open_chain
 
-    if not wallet_path(config).exists():
+    if not exists(wallet_path(config)):
         return {}, 0, {}
     schemas = plugins.schemas()
     wallet = wallet_of(config)

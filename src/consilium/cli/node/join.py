@@ -23,6 +23,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
 from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.node.stores.disk import CHAIN_FOLDER
+from consilium.runtime.files import exists
 from consilium.runtime.locks import folder_lock
 from consilium.runtime.net.ports import first_free
 
@@ -50,7 +51,7 @@ def join_by_invitation(
     invitation = read_invitation(invitation_file)
     if address is None:
         card_path = folder / CARD_FILE
-        if not card_path.exists():
+        if not exists(card_path):
             raise Refused(
                 "founding.bad_address",
                 "give --address HOST:PORT, the address at which other nodes reach this one",
@@ -72,7 +73,7 @@ def _join(
         address, (ALL_INTERFACES, port), (THIS_MACHINE, rpc_port(folder)), role=invitation.node
     )
     custom_passphrase = None
-    if passphrase_file is not None and not (folder / CARD_FILE).exists():
+    if passphrase_file is not None and not exists(folder / CARD_FILE):
         wallet_secret = passphrase(passphrase_file, "the institution's wallet", confirm=True)
         custom_passphrase = wallet_secret, str(passphrase_file.resolve())
     config = joining_node.prepare(folder, invitation, endpoints, custom_passphrase)

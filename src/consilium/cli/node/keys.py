@@ -37,7 +37,7 @@ from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, identity_of
 from consilium.node.membership.genesis.ceremony import card_to_json, make_card, read_card, read_genesis
 from consilium.node.membership.keys.node_key import pending_key
 from consilium.node.membership.keys.rotation import replace_node_key
-from consilium.runtime.files import SECRET_MODE, TOKEN_BYTES, write_atomically
+from consilium.runtime.files import SECRET_MODE, TOKEN_BYTES, exists, write_atomically
 from consilium.runtime.net.listener import is_loopback
 
 
@@ -206,6 +206,6 @@ def _renew_card(path: Path, key: SigningKey, wallet: Wallet) -> None:
     An institution that has replaced its first signing key cannot sign a descriptor. Peers then learn the key from
     the ledger.
     """
-    if path.exists() and identity_of(wallet.signing.public) == wallet.identity:
+    if exists(path) and identity_of(wallet.signing.public) == wallet.identity:
         old_card = read_card(path)
         write_atomically(path, card_to_json(make_card(old_card.name, old_card.address, key, wallet)))

@@ -188,7 +188,7 @@ async def _store_link(node: str, session: Session, link_document: Link) -> None:
     from consilium.database.layout import ID_FILE
 
     node_target = target(node)
-    if (folder := folder_of(node_target)) is not None and (folder / ID_FILE).exists():
+    if (folder := folder_of(node_target)) is not None and files.exists(folder / ID_FILE):
         is_active = await CertifiedState(session.rpc).judge(
             lambda state: document.is_active(state, link_document)
         )

@@ -53,6 +53,7 @@ from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import DoubtfulPatient, OperatorChoice
 from consilium.ingest.readers.input_files import Part
 from consilium.ledger.errors import Refused, refused_by_others
+from consilium.runtime.files import exists
 from consilium.runtime.shared_lookups import wait_shared
 from consilium.runtime.workers import Workers
 
@@ -502,7 +503,7 @@ def show_imported_files(results: ImportResults, console: Console) -> None:
     wallet_path = next(
         (file_result.wallet for file_result in results if file_result.wallet is not None), None
     )
-    if wallet_path is not None and wallet_path.exists():
+    if wallet_path is not None and exists(wallet_path):
         naming_hint = "the name of a patient's wallet begins with the patient's id"
         console.print(f"In {wallet_path.parent}, {naming_hint}.", markup=False)
     elif wallet_path is not None:

@@ -32,6 +32,7 @@ from consilium.config.sections import SECTIONS
 from consilium.ledger.errors import Refused
 from consilium.node.metrics.descriptions import SERIES
 from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS, PROMISE_FOLDER
+from consilium.runtime.files import exists
 
 PACKAGE: Final = "consilium"
 LOG_BYTES_MAX: Final = 2 * 1024 * 1024
@@ -102,7 +103,7 @@ def about(node: Node) -> dict[str, Any]:
         "memory_bytes": os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
         "open_files_max": resource.getrlimit(resource.RLIMIT_NOFILE),
         "in_a_container": any(
-            Path(marker_path).exists() for marker_path in ("/.dockerenv", "/run/.containerenv")
+            exists(Path(marker_path)) for marker_path in ("/.dockerenv", "/run/.containerenv")
         ),
         "is_root": os.geteuid() == 0,
         "utf8": sys.getfilesystemencoding() == "utf-8",
@@ -145,7 +146,7 @@ def chain(node: Node) -> dict[str, Any]:
     header = latest_block["block"]["header"]
     votes: dict[str, Any] = {}
     path = node.config.data_dir / PROMISE_FOLDER / "votes"
-    if path.exists():
+    if exists(path):
         with path.open("rb") as file:
             votes = _votes(file)
     return {
@@ -173,7 +174,7 @@ def stores(node: Node) -> dict[str, Any]:
     data_dir = node.config.data_dir
     for name in (*FOLDERS, "gateway", "emergency", "."):
         folder = data_dir / name
-        if not folder.exists():
+        if not exists(folder):
             usage_by_store[name] = None
             continue
         disk_stat = os.statvfs(folder)
@@ -187,7 +188,7 @@ def stores(node: Node) -> dict[str, Any]:
             "read_only": bool(disk_stat.f_flag & os.ST_RDONLY),
             "mode": f"{folder.stat().st_mode & 0o7777:04o}",
         }
-    usage_by_store["is_damaged"] = (data_dir / CHAIN_FOLDER / "damaged").exists()
+    usage_by_store["is_damaged"] = exists(data_dir / CHAIN_FOLDER / "damaged")
     return usage_by_store
 
 
@@ -207,7 +208,7 @@ def log(node: Node) -> str:
         raw = _read_tail(node.log)
     else:
         path = node.folder / LOG_FILE
-        if not path.exists():
+        if not exists(path):
             raise Refused("cli.unreadable", "the node's folder has no log: specify one with --log")
         with path.open("rb") as file:
             raw = _read_tail(file)

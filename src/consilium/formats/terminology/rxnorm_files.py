@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from consilium.formats.terminology.table_files import BAD_TABLE, NAME_CHARS_MAX, ROWS_MAX
 from consilium.formats.terminology.tables import Drug, DrugTable
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 
 CONCEPTS: Final = "RXNCONSO.RRF"
 RELATIONSHIPS: Final = "RXNREL.RRF"
@@ -66,7 +67,7 @@ def read_release(path: Path, name: str = "") -> DrugTable:
         raise BAD_TABLE(f"{folder}: the files relate no product to an ingredient")
     packages = {
         fields[10]: replace(drugs[fields[0]], system="ndc", code=fields[10])
-        for fields in (_rows(folder / ATTRIBUTES) if (folder / ATTRIBUTES).exists() else ())
+        for fields in (_rows(folder / ATTRIBUTES) if exists(folder / ATTRIBUTES) else ())
         if fields[8:10] == ["NDC", _SOURCE] and fields[0] in drugs
     }
     if len(drugs) + len(packages) > ROWS_MAX:

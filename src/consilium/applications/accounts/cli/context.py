@@ -42,6 +42,7 @@ from consilium.client import (
     write_over,
 )
 from consilium.ledger.api import Refused
+from consilium.runtime.files import exists
 
 SCHEMA_MODULE: Final = "consilium.applications.accounts.database.schema"
 NOTE_CHARS_MAX: Final = 200
@@ -152,7 +153,7 @@ class PaymentService:
         private_folder(self._folder)
         with exclusive_lock(self._folder):
             path = self._folder / NOTES_FILE
-            existing_notes = read_bounded(path, NOTES_BYTES_MAX) if path.exists() else b""
+            existing_notes = read_bounded(path, NOTES_BYTES_MAX) if exists(path) else b""
             write_over(
                 path,
                 existing_notes + f"{transaction_id.hex()} {json.dumps(note_text)}\n".encode(),

@@ -8,6 +8,7 @@ from typing import Final
 
 from consilium.client import read_bounded
 from consilium.ledger.api import Refused
+from consilium.runtime.files import exists
 
 FOLDER: Final = "accounts"
 NOTES_FILE: Final = "notes"
@@ -16,7 +17,7 @@ NOTES_BYTES_MAX: Final = 64 * 1024 * 1024
 
 def read_notes(path: Path) -> dict[bytes, str]:
     """Return the notes in a file by transaction id. Raises Refused `cli.bad_value` if the file is malformed."""
-    if not path.exists():
+    if not exists(path):
         return {}
     try:
         lines = read_bounded(path, NOTES_BYTES_MAX).decode().splitlines()

@@ -50,6 +50,7 @@ from consilium.client import Session, free_path, published_documents as document
 from consilium.contracts.api import DOCUMENT_BYTES_MAX, document_digest
 from consilium.formats import money, strict
 from consilium.ledger.api import DIGEST_BYTES, Refused
+from consilium.runtime.files import exists
 
 app = group()
 
@@ -127,7 +128,7 @@ async def publish_plan(session: Session, plan_json: bytes, plan_name: str, versi
 
 def _read_plan_file(path_or_example: str) -> bytes:
     """Read a plan from a file, or from the built-in example with this name."""
-    if path_or_example in examples() and not Path(path_or_example).exists():
+    if path_or_example in examples() and not exists(Path(path_or_example)):
         return (
             files("consilium.applications.claims.model.plans")
             .joinpath(f"{path_or_example}.json")

@@ -25,6 +25,7 @@ from consilium.applications.claims.errors import UNKNOWN_PAYMENT
 from consilium.applications.claims.formats.fhir_export import write_remittance, write_reply
 from consilium.applications.claims.formats.fhir_parties import institution_reference
 from consilium.client import SECRET_MODE, Session, free_path, private_folder, write_new
+from consilium.runtime.files import exists
 
 app = group()
 
@@ -100,7 +101,7 @@ def _export_documents(
             documents[f"answer-{claim.id.hex()}-{state.reply.hex()[:8]}"] = document
     for name, document in documents.items():
         path = folder / f"{name}.{'xml' if document.lstrip()[:1] == b'<' else 'json'}"
-        if not path.exists():
+        if not exists(path):
             write_new(path, document, SECRET_MODE)
 
 

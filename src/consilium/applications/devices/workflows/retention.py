@@ -16,6 +16,7 @@ from consilium.client import read_given
 from consilium.contracts.api import DAY_MS
 from consilium.formats import parse_toml, strict
 from consilium.ledger.api import Refused
+from consilium.runtime.files import exists
 
 SETTINGS_FILE: Final = "applications.toml"
 SETTINGS_BYTES_MAX: Final = 1024 * 1024
@@ -64,7 +65,7 @@ async def command_retention_ms(database: DeviceDatabase, keep_ms: int | None) ->
 
 
 def _read_settings(path: Path) -> Settings:
-    if not path.exists():
+    if not exists(path):
         return Settings()
     document = parse_toml(read_given(path, SETTINGS_BYTES_MAX).decode("utf-8-sig"))
     return msgspec.convert(strict.whole_numbers(document.get("devices", {})), Settings)

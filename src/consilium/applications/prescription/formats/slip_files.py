@@ -13,6 +13,7 @@ from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
 from consilium.client import SECRET_MODE, private_folder, write_over
 from consilium.ledger.api import Refused
+from consilium.runtime.files import exists
 
 FOLDER: Final = "slips"
 SUFFIX: Final = ".slip"
@@ -68,7 +69,7 @@ class SlipFiles:
     def get(self, slip: View) -> Saved | None:
         """Return a saved slip, or None."""
         path = self._path_of(slip)
-        return read_saved(path) if path.exists() else None
+        return read_saved(path) if exists(path) else None
 
     def put(self, slip: View, stored_slip: SavedSlip, patient: bytes | None = None) -> str:
         """Save a slip, and return its local name."""
@@ -116,11 +117,11 @@ class SlipFiles:
         slip's code.
         """
         cached_path = self._paths_by_view.get(slip.view)
-        if cached_path is not None and cached_path.exists():
+        if cached_path is not None and exists(cached_path):
             return cached_path
         for name in local_names(slip):
             path = self._path / f"{name}{SUFFIX}"
-            if not path.exists() or read_saved(path).stored_slip.slip().view == slip.view:
+            if not exists(path) or read_saved(path).stored_slip.slip().view == slip.view:
                 return path
         raise Refused("cli.unwritable", f"{self._path}: every file name for this slip is taken")
 

@@ -32,6 +32,7 @@ from consilium.applications.supply.workflows.verify import check_scanner_faults
 from consilium.client import Session, may_have_committed
 from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import Refused
+from consilium.runtime.files import exists
 
 SCANS_MAX: Final = 100_000
 """The maximum number of codes in one command."""
@@ -144,7 +145,7 @@ async def open_inventory_if_present(
     """Open the inventory database for a query, or yield None if there is neither a node's folder nor a store."""
     location = StoreLocation.of(session, node, BOOK_FILE)
     files = (location.path, location.path.with_name(f"{BOOK_FILE}.database"))
-    if path is None and not location.is_in_node_folder and not any(file.exists() for file in files):
+    if path is None and not location.is_in_node_folder and not any(exists(file) for file in files):
         yield None
         return
     async with open_inventory(session, node, path) as inventory_database:

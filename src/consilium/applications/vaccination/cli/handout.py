@@ -17,6 +17,7 @@ from consilium.applications.vaccination.model.certificate import Certificate
 from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.client import SECRET_MODE, private_folder, write_new, write_over
 from consilium.ledger.api import Genesis, Refused
+from consilium.runtime.files import exists
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +54,7 @@ class OutputPaths:
         self._file = None if destination is None or self._folder is destination else destination
         if self._folder != Path():
             private_folder(self._folder)
-        if self._file is not None and self._file.exists() and not _is_certificate(self._file):
+        if self._file is not None and exists(self._file) and not _is_certificate(self._file):
             raise Refused("cli.unwritable", f"{self._file} exists, and is not a certificate")
 
     def write(self, new_certificate: Certificate, vaccination: Vaccination) -> Path:
@@ -61,7 +62,7 @@ class OutputPaths:
         path = self._file or parsers.file_name(
             self._folder, vaccination, lambda existing_path: _is_same(existing_path, new_certificate)
         )
-        if path.exists() and not _is_same(path, new_certificate):
+        if exists(path) and not _is_same(path, new_certificate):
             raise Refused("cli.unwritable", f"{path} has another certificate")
         write_over(path, certificate.write(new_certificate), SECRET_MODE)
         return path

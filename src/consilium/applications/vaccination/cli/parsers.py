@@ -19,6 +19,7 @@ from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.client import named_file, read_given
 from consilium.formats import as_utf8, read_edited, terminology
 from consilium.ledger.api import GENESIS_BYTES_MAX, Genesis, Refused, genesis_from_json
+from consilium.runtime.files import exists
 
 GENESIS_FILE: Final = "genesis.json"
 """The genesis file's name in a node's folder."""
@@ -174,7 +175,7 @@ def file_name(folder: Path, vaccination: Vaccination, is_same: Callable[[Path], 
     stem = f"{'-'.join(_WORD.findall(vaccination.name.casefold()))}-{vaccination.day}"
     for number in range(1, NAMESAKES_MAX):
         path = folder / f"{stem}{'' if number == 1 else f'-{number}'}{FILE_SUFFIX}"
-        if not path.exists() or is_same(path):
+        if not exists(path) or is_same(path):
             return path
     raise Refused("cli.unwritable", f"{folder} has {NAMESAKES_MAX} files of {vaccination.name} and this day")
 

@@ -13,6 +13,7 @@ from consilium.config.backup_status import lacks_keys, read_status
 from consilium.ledger.errors import Refused
 from consilium.node.backup.create import set_up
 from consilium.node.backup.service import CREATE_PATH, VERIFY_PATH
+from consilium.runtime.files import exists
 
 
 def prepare_target(run: Run) -> None:
@@ -24,10 +25,10 @@ def prepare_target(run: Run) -> None:
     is_same = target == stored_target or (
         bool(stored_target) and os.path.realpath(target) == os.path.realpath(run.folder / stored_target)
     )
-    if is_same and (run.folder / run.member.config.backup.key_file).exists():
+    if is_same and exists(run.folder / run.member.config.backup.key_file):
         return
     recovery_key = run.member.path(run.member.document.keys.recovery_key)
-    is_new = not recovery_key.exists()
+    is_new = not exists(recovery_key)
     run.change(
         f"Send backups to {target}, encrypted for the {'new ' if is_new else ''}recovery key {recovery_key}.",
         lambda: set_up(run.config, run.database, target, recovery_key),

@@ -16,6 +16,7 @@ from consilium.cli.member.steps.staff import stored_people
 from consilium.gateway.protocols.smart.client_registry import Clients
 from consilium.gateway.protocols.smart.clients import PORTAL, Client, validate_client
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import exists
 
 PLANNED_PRACTITIONER: Final = "00" * 16
 """Stands for the id of a person whom a dry run would add."""
@@ -65,7 +66,7 @@ def _client(
     # Only a digest of the secret is stored, so its file need not stay on the server.
     secret_digest = stored.secret_digest if stored else ""
     keeps_secret = (
-        secret_digest and registration.secret_file and not run.member.path(registration.secret_file).exists()
+        secret_digest and registration.secret_file and not exists(run.member.path(registration.secret_file))
     )
     try:
         if keeps_secret:

@@ -53,7 +53,7 @@ def create_folder(run: Run) -> None:
     """Create the node's keys and card, and lock the folder against other runs."""
     folder, document = run.folder, run.member.document
     if not run.exists:
-        if (folder / CONFIG_FILE).exists() and not (folder / joining_node.STAGED_FOLDER).exists():
+        if files.exists(folder / CONFIG_FILE) and not files.exists(folder / joining_node.STAGED_FOLDER):
             raise Refused("founding.folder_taken", f"{folder} has no {CARD_FILE}, so it is no member's node")
         run.change(
             f"Create the node of {document.name} in {folder}, with new keys and the card {folder / CARD_FILE}.",
@@ -200,7 +200,7 @@ def _change_passphrase_source(run: Run) -> None:
 def update_applications(run: Run) -> None:
     """Change `applications.toml`, which a running gateway reads again by itself."""
     path, wanted = run.folder / SETTINGS_FILE, _flat(run.member.document.applications)
-    stored = _flat(read_toml(path, CONFIG_BYTES_MAX).document) if path.exists() else {}
+    stored = _flat(read_toml(path, CONFIG_BYTES_MAX).document) if files.exists(path) else {}
     sentences = [
         _describe(f"applications.{key}", value) for key, value in wanted.items() if stored.get(key) != value
     ]

@@ -11,6 +11,7 @@ from consilium.cli.member.documents import invalid
 from consilium.cli.member.member_file import GatewayEntry, Settings, stored_settings
 from consilium.cli.member.run import Run
 from consilium.database.layout import ID_FILE
+from consilium.runtime.files import exists
 
 COPIED_PARTS: Final = (
     *("wallet", "applications"),
@@ -27,7 +28,7 @@ def update_gateways(run: Run) -> None:
             raise invalid(member.file, f"gateways.{name}", "a gateway needs [database] url and [gateway] url")
         folder = member.path(entry.folder)
         _require_own_folder(run, name, folder)
-        if not run.has_joined or not run.config.ports_path.exists():
+        if not run.has_joined or not exists(run.config.ports_path):
             run.wait("node", f"The folder of the gateway {name} needs the running node's addresses.")
         elif not _is_current(run, entry, folder):
             run.change(
@@ -43,7 +44,7 @@ def _require_own_folder(run: Run, name: str, folder: Path) -> None:
     settings, id_file = stored_settings(folder), folder / ID_FILE
     is_node = folder.resolve() == run.folder or (settings and not settings.get("gateway", {}).get("node"))
     if is_node or (
-        id_file.exists()
+        exists(id_file)
         and not (run.has_database and id_file.read_bytes() == (run.folder / ID_FILE).read_bytes())
     ):
         raise invalid(
@@ -64,7 +65,7 @@ def _is_current(run: Run, entry: GatewayEntry, folder: Path) -> bool:
         return False
     settings, contents_by_name = _files(run, entry)
     return stored == {section: table for section, table in settings.items() if table} and all(
-        (folder / name).exists() and (folder / name).read_bytes() == content
+        exists(folder / name) and (folder / name).read_bytes() == content
         for name, content in contents_by_name.items()
     )
 

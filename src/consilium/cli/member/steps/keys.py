@@ -32,6 +32,7 @@ from consilium.contracts.registry import operation
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.ledger.errors import Refused
 from consilium.node.membership.keys.protection import protect_patients
+from consilium.runtime.files import exists
 
 GRACE_MS: Final = 3_600_000
 """How long the earlier signing key stays valid after the offline key is registered."""
@@ -95,7 +96,7 @@ def _update_online_keys(run: Run, table: OfflineKeyTable, *, may_submit: bool) -
         )
     command = f"consilium keys offline sign {request_path.name} --key-file KEY --out {signed_path.name}"
     command += "" if key_set or table.public_key else " --create"
-    verb = "replace the outdated" if signed_path.exists() else "copy the result to"
+    verb = "replace the outdated" if exists(signed_path) else "copy the result to"
     return run.wait(
         "offline key", f"Run `{command}` on the offline machine, and {verb} {shlex.quote(str(signed_path))}."
     )
@@ -133,7 +134,7 @@ def is_earlier_key(key: OnlineKey, now_ms: int) -> bool:
 
 def _usable_file(run: Run, path: Path, sequence: int, uses: Sequence[KeyUses], now_ms: int) -> KeyFile | None:
     """Return a request or statement if it is still valid and does nothing but add this wallet's keys for the uses."""
-    if not path.exists():
+    if not exists(path):
         return None
     key_file, held_keys = read_key_file(path), {key.public.hex() for key in run.wallet.online_keys}
     expected = ("change", run.outcome.chain_id, run.wallet.identity.hex(), sequence)

@@ -34,6 +34,7 @@ from consilium.node.membership.genesis.ceremony import FoundingCard
 from consilium.node.membership.invitations import joining_node
 from consilium.node.membership.invitations.invitation import read_invitation
 from consilium.node.membership.moves import addresses_after_moves
+from consilium.runtime.files import exists
 from consilium.runtime.transient_errors import is_node_error
 
 
@@ -51,7 +52,7 @@ def read_network_files(member: Member) -> NetworkFiles:
     network = member.document.network
     cards, missing_paths = read_cards(member.file, network.cards)
     source = network.founders or network.genesis or network.invitation
-    if source and not member.path(source).exists():
+    if source and not exists(member.path(source)):
         return NetworkFiles(None, cards, [member.path(source), *missing_paths])
     if not network.founders:
         return NetworkFiles(None, cards, missing_paths)
@@ -132,7 +133,7 @@ def _require_same_network(run: Run, network_files: NetworkFiles, genesis: Genesi
     if founders is not None:
         is_same = (founders.document.name, founders.time_ms) == (genesis.network, genesis.time_ms)
         is_same &= founders.document.chain_id in ("", chain_id.hex())
-    elif network.genesis and (path := run.member.path(network.genesis)).exists():
+    elif network.genesis and exists(path := run.member.path(network.genesis)):
         is_same = ceremony.read_genesis(path).chain_id == chain_id
     if not is_same:
         raise Refused(
@@ -149,7 +150,7 @@ def _report_other_genesis(run: Run, founders: Founders | None, genesis: Genesis)
     with suppress(Refused):
         if founders.genesis().chain_id == genesis.chain_id:
             return
-    (run.outcome.notes if run.config.ports_path.exists() else run.outcome.kept).append(
+    (run.outcome.notes if exists(run.config.ports_path) else run.outcome.kept).append(
         f"The node has the chain id {genesis.chain_id.hex()}, but {founders.file.path} now gives another genesis. "
         "If the other members have the same id, put it in that file as chain_id. Otherwise, the node is not on "
         'their network: see "If the chain IDs differ" in the installation guide.'
@@ -177,7 +178,7 @@ def _update_peers(run: Run, network_files: NetworkFiles) -> None:
         if peer.key != own_key and announced_addresses.get(peer.key, peer.address) != peer.address
     )
     peers = [replace(peer, address=announced_addresses.get(peer.key, peer.address)) for peer in peers]
-    saved_peers = read_peers(run.config.peers_path) if run.config.peers_path.exists() else []
+    saved_peers = read_peers(run.config.peers_path) if exists(run.config.peers_path) else []
     unnamed_keys = {
         peer.key for peer in saved_peers if not peer.name
     }  # The node may have learned their addresses.

@@ -21,6 +21,7 @@ from consilium.contracts.registry import operation
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Operation
+from consilium.runtime.files import exists
 
 PROTOCOL_VERSION_MIN: Final = 7
 """The first protocol version with operators, offline keys and protected accounts."""
@@ -76,7 +77,7 @@ def _listed_operators(run: Run, current_keys: list[bytes]) -> dict[bytes, Operat
             if (key := bytes.fromhex(name)) not in current_keys:
                 raise invalid(member.file, "keys.operators", f"{name} is no operator yet, so name their file")
             wanted[key] = OperatorKey(key, None)
-        elif member.path(name).exists():
+        elif exists(member.path(name)):
             acceptance = read_json(member.path(name), operators.Acceptance)
             key, chain_id = bytes(acceptance.key), bytes.fromhex(run.outcome.chain_id or "")
             digest = acceptance_digest(chain_id=chain_id, institution=institution, key=key)

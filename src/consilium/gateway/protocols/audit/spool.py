@@ -20,7 +20,7 @@ from consilium.client.rpc.disclosure_log import StaffRead
 from consilium.database import Database, DatabaseTransaction, StoreSchema, Unowned
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
-from consilium.runtime.files import names_in, sync_folder, write_atomically
+from consilium.runtime.files import exists, names_in, sync_folder, write_atomically
 
 FOLDER: Final = "audit-spool"
 SPOOL_BYTES_MAX: Final = 256 * 1024 * 1024
@@ -87,7 +87,7 @@ class Spool:
             if self._size_bytes + size_bytes > SPOOL_BYTES_MAX:
                 raise OSError(f"{self._folder} has reached its limit of {SPOOL_BYTES_MAX} bytes")
             self._size_bytes += size_bytes
-        if not self._folder.exists():
+        if not exists(self._folder):
             self._folder.mkdir(mode=0o700, exist_ok=True)
             sync_folder(self._database.folder)
         for name, content in files.items():
