@@ -208,9 +208,10 @@ def settings_of_uv(python: Path) -> dict[str, str]:
     command = [str(python), "-I", "-m", "pip", "config", "list"]
     pip_config = subprocess.run(command, capture_output=True, text=True, check=False).stdout
     settings = {}
+    # Environment variables override the files' [install] section, which overrides [global].
     for line in sorted(
-        pip_config.splitlines(), key=lambda line: line.startswith(":env:")
-    ):  # Environment variables override files.
+        pip_config.splitlines(), key=lambda line: (line.startswith(":env:"), line.startswith("install."))
+    ):
         setting_key, _, value = line.partition("=")
         uv_variable = SETTINGS_OF_UV.get(setting_key.rpartition(".")[2])
         if uv_variable is not None:
