@@ -63,7 +63,7 @@ class Server(AuthorizationServer):
     """The OAuth authorisation server. `signing` is the key that signs ID tokens. The constructor does blocking I/O."""
 
     defer_anonymous_errors = False
-    """A bad request is refused at once, and not after the user has logged in at the identity provider."""
+    """A bad request is refused immediately, and not after the user has logged in at the identity provider."""
 
     def __init__(
         self,
