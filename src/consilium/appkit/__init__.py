@@ -158,6 +158,7 @@ if TYPE_CHECKING:
     from consilium.runtime.files import (
         SECRET_MODE,
         exclusive_folder_lock as exclusive_lock,
+        exists,
         names_in,
         read_bounded,
         sync_folder,
@@ -282,6 +283,7 @@ __all__ = [
     "exact",
     "example",
     "exclusive_lock",
+    "exists",
     "fhir_problems",
     "filing",
     "find_node",

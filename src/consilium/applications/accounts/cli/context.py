@@ -20,6 +20,7 @@ from consilium.appkit import (
     Report,
     StoreLocation,
     exclusive_lock,
+    exists,
     option,
     options,
     require_owner,
@@ -42,7 +43,6 @@ from consilium.client import (
     write_over,
 )
 from consilium.ledger.api import Refused
-from consilium.runtime.files import exists
 
 SCHEMA_MODULE: Final = "consilium.applications.accounts.database.schema"
 NOTE_CHARS_MAX: Final = 200

@@ -6,9 +6,9 @@ import json
 from pathlib import Path
 from typing import Final
 
+from consilium.appkit import exists
 from consilium.client import read_bounded
 from consilium.ledger.api import Refused
-from consilium.runtime.files import exists
 
 FOLDER: Final = "accounts"
 NOTES_FILE: Final = "notes"

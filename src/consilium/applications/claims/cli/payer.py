@@ -16,6 +16,7 @@ from consilium.appkit import (
     anybody,
     argument,
     example,
+    exists,
     group,
     hexadecimal,
     hooks,
@@ -50,7 +51,6 @@ from consilium.client import Session, free_path, published_documents as document
 from consilium.contracts.api import DOCUMENT_BYTES_MAX, document_digest
 from consilium.formats import money, strict
 from consilium.ledger.api import DIGEST_BYTES, Refused
-from consilium.runtime.files import exists
 
 app = group()
 

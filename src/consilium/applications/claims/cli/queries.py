@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from consilium.appkit import Answer, Node, anybody, argument, example, group, naming, option, signed
+from consilium.appkit import Answer, Node, anybody, argument, example, exists, group, naming, option, signed
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import tables
 from consilium.applications.claims.cli.context import (
@@ -25,7 +25,6 @@ from consilium.applications.claims.errors import UNKNOWN_PAYMENT
 from consilium.applications.claims.formats.fhir_export import write_remittance, write_reply
 from consilium.applications.claims.formats.fhir_parties import institution_reference
 from consilium.client import SECRET_MODE, Session, free_path, private_folder, write_new
-from consilium.runtime.files import exists
 
 app = group()
 

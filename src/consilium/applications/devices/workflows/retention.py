@@ -8,7 +8,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.appkit import StoreLocation
+from consilium.appkit import StoreLocation, exists
 from consilium.applications.devices.database import http_use
 from consilium.applications.devices.database.pruning import KEPT_MS, KEPT_MS_MIN
 from consilium.applications.devices.database.store import DeviceDatabase
@@ -16,7 +16,6 @@ from consilium.client import read_given
 from consilium.contracts.api import DAY_MS
 from consilium.formats import parse_toml, strict
 from consilium.ledger.api import Refused
-from consilium.runtime.files import exists
 
 SETTINGS_FILE: Final = "applications.toml"
 SETTINGS_BYTES_MAX: Final = 1024 * 1024

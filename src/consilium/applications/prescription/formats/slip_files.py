@@ -7,13 +7,12 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
-from consilium.appkit import read_bounded
+from consilium.appkit import exists, read_bounded
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
 from consilium.client import SECRET_MODE, private_folder, write_over
 from consilium.ledger.api import Refused
-from consilium.runtime.files import exists
 
 FOLDER: Final = "slips"
 SUFFIX: Final = ".slip"

@@ -13,7 +13,7 @@ from typing import Annotated, Final, NoReturn
 import msgspec
 import typer
 
-from consilium.appkit import Node, Signer, StoreLocation, argument, nobody, option
+from consilium.appkit import Node, Signer, StoreLocation, argument, exists, nobody, option
 from consilium.applications.supply.cli.output import day_of
 from consilium.applications.supply.contract import NOT_IN_SHIPMENT, NOT_THE_HOLDER, SOLD_ALREADY, UNKNOWN
 from consilium.applications.supply.contract.packs import UNKNOWN_PACK
@@ -32,7 +32,6 @@ from consilium.applications.supply.workflows.verify import check_scanner_faults
 from consilium.client import Session, may_have_committed
 from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import Refused
-from consilium.runtime.files import exists
 
 SCANS_MAX: Final = 100_000
 """The maximum number of codes in one command."""

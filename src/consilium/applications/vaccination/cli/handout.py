@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from consilium.appkit import Answer, ExitStatus, committed, error_value, qr, table
+from consilium.appkit import Answer, ExitStatus, committed, error_value, exists, qr, table
 from consilium.applications.vaccination.cli import parsers, printout
 from consilium.applications.vaccination.client import Issued
 from consilium.applications.vaccination.errors import BAD_FILE
@@ -17,7 +17,6 @@ from consilium.applications.vaccination.model.certificate import Certificate
 from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.client import SECRET_MODE, private_folder, write_new, write_over
 from consilium.ledger.api import Genesis, Refused
-from consilium.runtime.files import exists
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from datetime import date
 from pathlib import Path
 from typing import Annotated, Final
 
-from consilium.appkit import in_utf8, option
+from consilium.appkit import exists, in_utf8, option
 from consilium.applications.vaccination.errors import BAD_ENTRY
 from consilium.applications.vaccination.formats import cells, qr_codes, readers, tables
 from consilium.applications.vaccination.formats.tables import ParsedEntry
@@ -19,7 +19,6 @@ from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.client import named_file, read_given
 from consilium.formats import as_utf8, read_edited, terminology
 from consilium.ledger.api import GENESIS_BYTES_MAX, Genesis, Refused, genesis_from_json
-from consilium.runtime.files import exists
 
 GENESIS_FILE: Final = "genesis.json"
 """The genesis file's name in a node's folder."""
