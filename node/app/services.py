@@ -84,6 +84,7 @@ class Services:
             mesh,
             kernel.peers.send,
             kernel.router.vote_heights,
+            kernel.synchroniser.tip_of,
             is_catching_up=lambda: kernel.synchroniser.catching_up,
             is_silent=lambda: bool(kernel.restart.silent),
         )

@@ -66,6 +66,7 @@ class FaultToleranceWatch:
         mesh: Mesh,
         send: Send,
         vote_heights: Mapping[bytes, int],
+        tip_of: Callable[[bytes], int],
         is_catching_up: Callable[[], bool],
         is_silent: Callable[[], bool],
     ) -> None:
@@ -75,11 +76,14 @@ class FaultToleranceWatch:
         self._mesh = mesh
         self._send = send
         self._vote_heights = vote_heights
+        self._tip_of = tip_of
         self._is_catching_up = is_catching_up
         self._is_silent = is_silent
         self._recent_tips: deque[int] = deque(maxlen=GRACE_CHECKS)
         self._watched_from: dict[bytes, int] = {}
         """For each connected validator, the height after which this node could have received its votes."""
+        self._excused_after: dict[bytes, int] = {}
+        """For each connected validator whose missed blocks were excused, the height of its last vote before them."""
         self._reports: dict[bytes, frozenset[bytes]] = {}
         self._last_report: list[bytes] = []
         self._check_count = 0
@@ -101,6 +105,7 @@ class FaultToleranceWatch:
         connected = self._mesh.connected() & set(self._validators.keys)
         watched_from = {} if self._is_catching_up() else self._watched_from
         self._watched_from = {key: watched_from.get(key, tip_height) for key in connected}
+        self._excuse_fetched_blocks()
         self._reports = {key: report for key, report in self._reports.items() if key in connected}
         self._check_count += 1
         unreachable = sorted(
@@ -156,11 +161,27 @@ class FaultToleranceWatch:
                     reasons[key] = "does not vote"
             elif key not in connected:
                 reasons[key] = "is not connected"
-            elif key in self._watched_from:
-                last_height = max(self._watched_from[key], self._vote_heights.get(key, 0))
-                if self._recent_tips[0] - last_height >= MISSED_BLOCKS:
-                    reasons[key] = "does not vote"
+            elif key in self._watched_from and self._has_missed_blocks(key):
+                reasons[key] = "does not vote"
         return reasons
+
+    def _has_missed_blocks(self, key: bytes) -> bool:
+        last_height = max(self._watched_from[key], self._vote_heights.get(key, 0))
+        return self._recent_tips[0] - last_height >= MISSED_BLOCKS
+
+    def _excuse_fetched_blocks(self) -> None:
+        """Count anew for a validator that has fetched the blocks that it missed, but only once between its votes.
+
+        A validator that starts late cannot vote for those blocks, and an idle chain may offer it no other for a while.
+        """
+        self._excused_after = {
+            key: height for key, height in self._excused_after.items() if key in self._watched_from
+        }
+        for key in self._watched_from:
+            vote_height = self._vote_heights.get(key, 0)
+            has_fetched = self._has_missed_blocks(key) and self._tip_of(key) >= self._recent_tips[0]
+            if has_fetched and self._excused_after.get(key) != vote_height:
+                self._watched_from[key], self._excused_after[key] = self._recent_tips[-1], vote_height
 
     def _name(self, key: bytes) -> str:
         return self._names().get(key) or f"node {key.hex()[:KEY_PREFIX_CHARS]}…"

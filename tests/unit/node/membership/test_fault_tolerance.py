@@ -26,7 +26,7 @@ class North:
 
     def __init__(self, key=NORTH):
         self.away_s, self.vote_heights, self.sent, self.is_catching_up = {}, {}, [], False
-        self.tip = SimpleNamespace(height=10)
+        self.tip, self.peer_tips = SimpleNamespace(height=10), {}
         validators = ValidatorSet([Validator(key, key[:16]) for key in KEYS])
         self.watch = FaultToleranceWatch(
             key,
@@ -41,13 +41,15 @@ class North:
             ),
             lambda peer, kind, body: self.sent.append((peer, codec.decode_trusted(body, Unreachable).keys)),
             self.vote_heights,
+            lambda key: self.peer_tips.get(key, 0),
             lambda: self.is_catching_up,
             lambda: False,
         )
         self.watch.check()
 
-    def commit(self, count, voters, checks=GRACE_CHECKS):
+    def commit(self, count, voters, checks=GRACE_CHECKS, fetchers=()):
         self.tip.height += count
+        self.peer_tips.update(dict.fromkeys([*voters, *fetchers], self.tip.height))
         self.vote_heights.update(dict.fromkeys(voters, self.tip.height))
         for _ in range(checks):
             self.watch.check()
@@ -62,6 +64,20 @@ def test_a_connected_validator_that_stops_voting_is_missing_until_it_votes_again
     assert status["risk"] == "one more failure could halt the chain, because east does not vote"
     status = north.commit(1, [SOUTH, WEST, EAST], checks=1)
     assert (status["failures_tolerated"], status["missing_votes"], status["risk"]) == (1, [], "")
+
+
+def test_a_validator_that_fetched_the_blocks_it_missed_is_not_missing_on_an_idle_chain():
+    north = North()
+    for _ in range(2):
+        assert north.commit(3, [SOUTH, WEST], checks=30, fetchers=[EAST])["risk"] == ""
+        assert north.commit(1, [SOUTH, WEST, EAST])["risk"] == ""
+
+
+def test_a_validator_that_only_fetches_blocks_is_missing():
+    north = North()
+    north.commit(2, [SOUTH, WEST], fetchers=[EAST])
+    for _ in range(2):
+        assert north.commit(2, [SOUTH, WEST], fetchers=[EAST])["risk"].endswith("east does not vote")
 
 
 def test_blocks_that_this_node_fetched_to_catch_up_count_against_nobody():
