@@ -137,7 +137,7 @@ def main() -> None:
     # pypdf skips a stream or a font that it cannot decode, and only logs a warning.
     warnings = BufferingHandler(_WARNINGS_MAX)
     warnings.flush = lambda: None  # type: ignore[method-assign]
-    for name in ("pypdf._page", "pypdf._cmap", "pypdf.filters"):
+    for name in ("pypdf._page", "pypdf._text_extraction", "pypdf._cmap", "pypdf.filters"):
         logging.getLogger(name).addHandler(warnings)
     text, unread_part, image_hashes = read_pdf(sys.stdin.buffer.read())
     json.dump([text, unread_part or ("a damaged part" if warnings.buffer else ""), image_hashes], sys.stdout)

@@ -11,6 +11,7 @@ import zlib
 
 import pytest
 from pypdf import PdfWriter
+from pypdf.generic import DecodedStreamObject, DictionaryObject, NameObject
 
 from consilium.client.crypto.part_tags import ORIGINAL_TITLE
 from consilium.ingest.classification import file_text
@@ -82,11 +83,31 @@ def test_a_blank_page_beside_the_text_changes_nothing(text, expected):
     assert categories(letter(content.getvalue(), "application/pdf")) == expected
 
 
+def pdf_with_form(form_text, stream_filter=None):
+    """Return an ordinary letter that draws more text from a form, as merged and stamped files do."""
+    writer, content = PdfWriter(clone_from=io.BytesIO(pdf(ORDINARY, b"/Form Do"))), io.BytesIO()
+    resources, form = writer.pages[0]["/Resources"], DecodedStreamObject()
+    form.set_data(b"BT /F1 12 Tf 50 600 Td (%b) Tj ET" % form_text.encode())
+    form[NameObject("/Subtype")] = NameObject("/Form")
+    form[NameObject("/Resources")] = DictionaryObject(resources)
+    if stream_filter:
+        form[NameObject("/Filter")] = NameObject(stream_filter)
+    resources[NameObject("/XObject")] = DictionaryObject({NameObject("/Form"): writer._add_object(form)})
+    writer.write(content)
+    return content.getvalue()
+
+
+@pytest.mark.parametrize(("text", "expected"), [(ORDINARY, GENERAL), (SENSITIVE, ("hiv",))])
+def test_the_text_of_a_form_in_a_pdf_file_is_read(text, expected):
+    assert categories(letter(pdf_with_form(text), "application/pdf")) == expected
+
+
 UNREAD = {
     "an image": letter(b"\x89PNG", "image/png"),
     "a scan in a PDF file": letter(pdf(ORDINARY, b"BI /W 1 /H 1 /BPC 8 /CS /G ID x EI"), "application/pdf"),
     "a PDF page without text": letter(pdf(""), "application/pdf"),
     "a damaged PDF file": letter(pdf(ORDINARY)[:200], "application/pdf"),
+    "a PDF form that cannot be decoded": letter(pdf_with_form(SENSITIVE, "/Unknown"), "application/pdf"),
     "an image in HTML": letter(f"<p>{ORDINARY}</p><img src='scan.png'>", "text/html"),
     "an image in RTF": letter(rf"{{\rtf1 {ORDINARY}{{\pict\pngblip 8950}}}}", "text/rtf"),
     "too much text": letter(ORDINARY + " " * file_text.TEXT_CHARS_MAX),
