@@ -19,6 +19,7 @@ from consilium.node.custody.emergency.summaries import SUFFIX
 from consilium.node.services.patient_index.key_file import KEY_FILE, PATIENTS_FOLDER
 from consilium.node.stores.encryption import FILES, OBJECTS, EncryptedFiles
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.files import paths_in
 from consilium.runtime.jobs import Periodic
 from consilium.runtime.periodic import Pause
 from consilium.storage.vault.encrypted import EncryptedStore
@@ -118,7 +119,7 @@ class StorageEncryption:
         data_dir, encrypted_files = self._config.data_dir, EncryptedFiles(self._wallet)
         paths = self._remaining_files or [
             data_dir / PATIENTS_FOLDER / KEY_FILE,
-            *data_dir.glob(f"emergency/summaries/*{SUFFIX}"),
+            *paths_in(data_dir / "emergency/summaries", f"*{SUFFIX}"),
         ]
         for path in paths[:STEP_FILES_MAX]:
             encrypted_files.migrate(path)

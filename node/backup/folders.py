@@ -75,10 +75,10 @@ def save_files(writer: PackWriter, config: Config, owners: Owners, baseline: Bas
     stores = [data_dir, folder / layout.FOLDER, *(data_dir / name for name in disk.FOLDERS)]
     # A store that was set aside, such as `shares.damaged`, may hold an old vote log or erased patients' keys.
     excluded_paths = [
-        path for store in stores for path in store.parent.glob(f"{store.name}.*") if path.is_dir()
+        path for store in stores for path in store.parent.glob(f"{store.name}.*") if files.is_dir(path)
     ]
     excluded_paths += [
-        path for path in folder.iterdir() if _PROCESS_FILE.fullmatch(path.name) and path.is_file()
+        path for path in folder.iterdir() if _PROCESS_FILE.fullmatch(path.name) and files.is_file(path)
     ]
     excluded_paths += [folder / layout.FOLDER, folder / layout.ID_FILE]
     excluded_paths += [*(data_dir / name for name in _NOT_IN_DATA), folder / config.backup.target]
@@ -89,7 +89,7 @@ def save_files(writer: PackWriter, config: Config, owners: Owners, baseline: Bas
     paths_by_name |= {
         Path(EXTERNAL_FOLDER, key): path
         for key, path in external_files(config).items()
-        if files.exists(path) and path.is_file()
+        if files.exists(path) and files.is_file(path)
     }
     earlier_statuses, baseline.files = baseline.files, {}
 
@@ -166,18 +166,18 @@ def _walk(folder: Path, visited_folders: set[Path], excluded_paths: set[Path]) -
         path = folder / name
         if path in excluded_paths or name in files.NAMES_OF_DISKS or not files.exists(path):
             continue
-        if path.is_dir():
+        if files.is_dir(path):
             if path.resolve() not in visited_folders:
                 visited_folders.add(path.resolve())
                 yield from _walk(path, visited_folders, excluded_paths)
-        elif path.is_file() and not _is_transient(path):
+        elif files.is_file(path) and not _is_transient(path):
             yield path
 
 
 def _is_transient(path: Path) -> bool:
     companion = _SQLITE_COMPANION.fullmatch(path.name)
     return bool(
-        _TEMPORARY_FILE.fullmatch(path.name) or (companion and path.with_name(companion[1]).is_file())
+        _TEMPORARY_FILE.fullmatch(path.name) or (companion and files.is_file(path.with_name(companion[1])))
     )
 
 

@@ -80,7 +80,7 @@ def find_recovery_keys(config: Config, recorded_path: str) -> list[Path]:
 
     def is_recovery_key(path: Path) -> bool:
         with suppress(Refused, OSError):
-            raw = files.read_bounded(path, files.SECRET_FILE_BYTES_MAX) if path.is_file() else b""
+            raw = files.read_bounded(path, files.SECRET_FILE_BYTES_MAX) if files.is_file(path) else b""
             return raw.lstrip().startswith(RECOVERY_PREFIX.encode())
         return False
 

@@ -306,7 +306,7 @@ def _claim_empty(
     @on_failure.callback
     def clear() -> None:
         for name in {*files.names_in(folder)} - ignored_names:
-            if (folder / name).is_dir():
+            if files.is_dir(folder / name):
                 shutil.rmtree(folder / name)
             else:
                 (folder / name).unlink()

@@ -27,6 +27,7 @@ from consilium.config.portal_address import addresses
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis, genesis_to_json
 from consilium.node.rpc.streams import Route
+from consilium.runtime.files import is_file
 
 BUILT: Final = Path(__file__).parent / "built"
 INDEX: Final = "index.html"
@@ -107,7 +108,7 @@ class Pages:
         path, headers = self._folder / file_name, await self._headers()
         if not is_built(self._folder):
             return web.Response(status=404, text=MISSING, headers=headers)
-        if not path.is_file():
+        if not is_file(path):
             return web.Response(status=404, text="There is no such page.\n", headers=headers)
         cache_control = "public, max-age=31536000, immutable" if file_name.startswith(HASHED) else "no-cache"
         headers |= {"Cache-Control": cache_control, "Content-Type": TYPES[path.suffix]}
@@ -144,7 +145,7 @@ class _File(web.FileResponse):
 
 def is_built(folder: Path = BUILT) -> bool:
     """Return whether the portal's built files exist."""
-    return (folder / INDEX).is_file()
+    return is_file(folder / INDEX)
 
 
 def single_file(folder: Path = BUILT) -> bytes:

@@ -92,7 +92,7 @@ def convert(config: Config, wallet: Wallet, database: Database) -> None:
         _stage(config, wallet, database)
     for name in files.names_in(data_dir):
         if name.partition(".")[0] in (*disk.FOLDERS, *OTHER_NODE_DATA):
-            shutil.rmtree(data_dir / name) if (data_dir / name).is_dir() else (data_dir / name).unlink()
+            shutil.rmtree(data_dir / name) if files.is_dir(data_dir / name) else (data_dir / name).unlink()
     (data_dir / STAGED_FOLDER).rename(data_dir / disk.RESTORED_FOLDER)
     files.sync_folder(data_dir)
     disk.install_restored(config)
@@ -105,7 +105,7 @@ def _open(config: Config, stack: ExitStack) -> disk.Stores:
 
 def _has_other_chains(config: Config) -> bool:
     """Return whether the data folder has a chain that a snapshot or a repair has set aside."""
-    return any(path.is_dir() for path in config.data_dir.glob(f"{disk.CHAIN_FOLDER}.*"))
+    return any(files.is_dir(path) for path in config.data_dir.glob(f"{disk.CHAIN_FOLDER}.*"))
 
 
 def _duties(chain: ChainStore, member: bytes) -> Iterator[str]:

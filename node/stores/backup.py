@@ -42,7 +42,14 @@ from consilium.node.stores.encryption import VAULT, with_encryption
 from consilium.node.stores.migration import KINDS, OLD_TIP_FORMAT, OldTip
 from consilium.node.stores.promises import promise_owner
 from consilium.runtime import disk_errors
-from consilium.runtime.files import NAMES_OF_DISKS, exists, load_node_public_key, names_in, sync_folder
+from consilium.runtime.files import (
+    NAMES_OF_DISKS,
+    exists,
+    is_dir,
+    load_node_public_key,
+    names_in,
+    sync_folder,
+)
 from consilium.storage import schema
 from consilium.storage.chain import ChainStore
 from consilium.storage.height import TIP_BYTES_MAX, Tip
@@ -326,7 +333,7 @@ def _check_contents(
 
 
 def _put_in_place(staging_folder: Path, config: Config) -> None:
-    for folder in (staging_folder, *(path for path in staging_folder.iterdir() if path.is_dir())):
+    for folder in (staging_folder, *(path for path in staging_folder.iterdir() if is_dir(path))):
         sync_folder(folder)
     (config.data_dir / PORTS_FILE).unlink(missing_ok=True)
     staging_folder.rename(config.data_dir / disk.RESTORED_FOLDER)

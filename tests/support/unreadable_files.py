@@ -1,4 +1,4 @@
-"""A disk that fails for one file."""
+"""A disk that fails for one file or folder."""
 
 from __future__ import annotations
 
@@ -22,4 +22,20 @@ def failing_stat(failing_path: Path) -> Iterator[None]:
         return real_stat(path, **options)
 
     with patch("os.stat", stat):
+        yield
+
+
+@contextmanager
+def failing_listing(failing_folder: Path) -> Iterator[None]:
+    """Deny the permission to list one folder, even to root."""
+
+    def guarded(real_function: Any) -> Any:
+        def function(path: Any = ".") -> Any:
+            if str(path).rstrip("/") == str(failing_folder):
+                raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
+            return real_function(path)
+
+        return function
+
+    with patch("os.scandir", guarded(os.scandir)), patch("os.listdir", guarded(os.listdir)):
         yield

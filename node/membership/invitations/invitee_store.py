@@ -163,7 +163,7 @@ class InvitationStore:
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
-        if not self.folder.is_dir():
+        if not files.is_dir(self.folder):
             raise Refused("invitation.unknown")
         with files.exclusive_folder_lock(self.folder):
             yield

@@ -18,6 +18,7 @@ from typing import Any, Final
 import consilium
 from consilium.appkit.manifest import Application
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import is_dir, is_file
 from consilium.runtime.transient_errors import Nature, declare_natures
 
 ENTRY_POINT_GROUP: Final = "consilium.applications"
@@ -84,7 +85,7 @@ def entry_points() -> Iterator[tuple[str, str]]:
 def source_file(folder: Path, module: str) -> Path | None:
     """Return the source file of a module or package below `folder`, or None if it does not exist."""
     path = folder.joinpath(*module.split("."))
-    return next((file for file in (path / "__init__.py", path.with_suffix(".py")) if file.is_file()), None)
+    return next((file for file in (path / "__init__.py", path.with_suffix(".py")) if is_file(file)), None)
 
 
 def _read_entry_points(path: str) -> Iterator[tuple[str, str]]:
@@ -113,7 +114,7 @@ def _candidates() -> Iterator[Plugin]:
         yield plugin
     for folder in sorted(BUNDLED_FOLDER.iterdir()):
         package = f"{BUNDLED_PACKAGE}.{folder.name}"
-        if folder.is_dir() and folder.name != "__pycache__" and package not in packages:
+        if is_dir(folder) and folder.name != "__pycache__" and package not in packages:
             if source_file(folder, "manifest"):
                 yield _load(folder.name, f"{package}.manifest:APPLICATION")
             else:
@@ -141,7 +142,7 @@ def _infer_manifest(package: str, folder: Path) -> Application:
     def optional(module: str) -> str | None:
         return module if source_file(folder, module) else None
 
-    if not (folder / "__init__.py").is_file():
+    if not is_file(folder / "__init__.py"):
         raise Refused("application.broken", f"{folder} is not an application: it has no __init__.py")
     try:
         return Application(
@@ -153,7 +154,7 @@ def _infer_manifest(package: str, folder: Path) -> Application:
             errors=optional("refusals"),
             hooks=optional("offers"),
             staff_actions=optional("staff"),
-            portal="portal" if (folder / "portal").is_dir() else None,
+            portal="portal" if is_dir(folder / "portal") else None,
             demo=optional("demo"),
         )
     except ValueError as error:

@@ -17,6 +17,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from consilium.appkit.cli.commands import group
+from consilium.runtime.files import is_file
 
 FILE: Final = Path(__file__).with_name("help_index.json")
 HELP: Final = ("-h", "--help")
@@ -57,7 +58,7 @@ def is_installed() -> bool:
 
     A source checkout has the Rust sources beside the package.
     """
-    return not (FILE.parents[2] / "native" / "Cargo.toml").is_file() and FILE.is_file()
+    return not is_file(FILE.parents[2] / "native" / "Cargo.toml") and is_file(FILE)
 
 
 def build_stub_group(name: str, words: Sequence[str], run: Callable[[], None]) -> typer.Typer | None:

@@ -50,7 +50,7 @@ def named_file(text: str) -> Path | None:
     """
     path = Path(text)
     try:
-        return path if path.is_file() else None
+        return path if files.is_file(path) else None
     except OSError:  # the text is too long to be a file name
         return None
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from consilium.config.loader import Config, load_config
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import exists
+from consilium.runtime.files import exists, is_dir, is_file
 
 REFUSE_OUTDATED_FILE: Final = "refuse-outdated-clients"
 """An empty file that acts as a setting, because earlier packages reject a configuration with a new key (ADR 6)."""
@@ -30,9 +30,9 @@ def node_config(folder: Path) -> Config:
         Refused: `config.*`, or `cli.bad_value` if the path is a file or a cluster's folder.
     """
     with suppress(PermissionError):  # `load_config` reports this error
-        if folder.is_file():
+        if is_file(folder):
             raise Refused("cli.bad_value", f"{folder} is a file; name the node's folder")
-        if (folder / "node-0").is_dir() and not exists(folder / CONFIG_FILE):
+        if is_dir(folder / "node-0") and not exists(folder / CONFIG_FILE):
             raise Refused(
                 "cli.bad_value", f"{folder} is a cluster; name one of its nodes, such as {folder / 'node-0'}"
             )

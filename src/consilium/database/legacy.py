@@ -25,7 +25,15 @@ from consilium.database.errors import CODES
 from consilium.database.schema import IMPORTED_FILES, StoreSchema
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import exclusive_folder_lock, exists, sync_folder, write_atomically
+from consilium.runtime.files import (
+    exclusive_folder_lock,
+    exists,
+    files_below,
+    is_dir,
+    is_file,
+    sync_folder,
+    write_atomically,
+)
 
 if TYPE_CHECKING:
     from consilium.config.loader import Config
@@ -76,6 +84,8 @@ def import_files(database: DatabasePort, schema: StoreSchema, paths: Iterable[Pa
                 for path in batch:
                     if _mark_imported(transaction, path):
                         with _import_errors(path):
+                            if is_dir(path):  # The import must not skip a folder that it cannot list.
+                                list(files_below(path))
                             module.load(transaction, path)
             _request_erasures(database)  # The node may have answered the first request before the commit.
             for path in batch:
@@ -110,7 +120,7 @@ def destroy(path: Path) -> None:
     if path.is_symlink():
         destroy(path.resolve())
         path.unlink()
-    elif path.is_dir():
+    elif is_dir(path):
         for entry in list(path.iterdir()):
             if entry.is_symlink():
                 entry.unlink()
@@ -121,7 +131,7 @@ def destroy(path: Path) -> None:
     else:
         # The file itself goes last, because its presence makes the next start finish the work.
         for file in (*(path.with_name(path.name + ending) for ending in _SQLITE_COMPANIONS), path):
-            if file.is_file():
+            if is_file(file):
                 _overwrite(file)
                 file.unlink()
 

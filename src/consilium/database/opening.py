@@ -42,7 +42,7 @@ def open_at(
     Raises:
         Refused: `database.*`, `config.*` or `wallet.*`.
     """
-    if (path.parent / CONFIG_FILE).is_file():
+    if files.is_file(path.parent / CONFIG_FILE):
         from consilium.config.institution_wallet import open_wallet
 
         config = node_config(path.parent)

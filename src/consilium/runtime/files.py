@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import fcntl
+import fnmatch
 import grp
 import os
 import pwd
@@ -204,15 +205,28 @@ def _create(path: Path, raw: bytes, mode: int) -> None:
 
 def exists(path: Path) -> bool:
     """Return whether a path exists. Raises OSError if that is unknown, where `Path.exists` would return False."""
+    return _mode(path) is not None
+
+
+def is_file(path: Path) -> bool:
+    """Return whether a path is a regular file. Raises OSError if that is unknown."""
+    return stat.S_ISREG(_mode(path) or 0)
+
+
+def is_dir(path: Path) -> bool:
+    """Return whether a path is a folder. Raises OSError if that is unknown."""
+    return stat.S_ISDIR(_mode(path) or 0)
+
+
+def _mode(path: Path) -> int | None:
     try:
-        path.stat()
+        return path.stat().st_mode
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
             raise
-        return False
+        return None
     except ValueError:  # No file has a name with a null character.
-        return False
-    return True
+        return None
 
 
 def names_in(folder: Path) -> list[str]:
@@ -221,6 +235,39 @@ def names_in(folder: Path) -> list[str]:
         return os.listdir(folder)
     except FileNotFoundError:
         return []
+
+
+def paths_in(folder: Path, pattern: str) -> list[Path]:
+    """Return the sorted paths in a folder whose names match a pattern, such as `*.json`.
+
+    Raises:
+        OSError: If the folder exists but cannot be listed, where `Path.glob` would find nothing.
+    """
+    names = names_in(folder) if is_dir(folder) else []
+    return [folder / name for name in sorted(fnmatch.filter(names, pattern))]
+
+
+def files_below(folder: Path, *, skips_hidden: bool = False) -> Iterator[Path]:
+    """Yield a folder's files by name, and then those of its subfolders, apart from `NAMES_OF_DISKS`.
+
+    A link to a folder elsewhere is not followed. It is yielded like a file, so that the caller can report it.
+
+    Raises:
+        OSError: If a folder cannot be listed, which `os.walk` and `Path.rglob` would skip.
+    """
+
+    def fail(error: OSError) -> None:
+        raise error
+
+    def wanted(names: list[str]) -> list[str]:
+        return sorted(name for name in names if not (skips_hidden and name.startswith(".")))
+
+    root = folder.resolve()
+    for parent, subfolder_names, names in folder.walk(on_error=fail):
+        subfolder_names[:] = [name for name in wanted(subfolder_names) if name not in NAMES_OF_DISKS]
+        for path in (parent / name for name in wanted(names)):
+            if not (os.path.isdir(path) and path.resolve().is_relative_to(root)):
+                yield path
 
 
 def unmounted(folder: Path) -> str:

@@ -8,6 +8,8 @@ import sys
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from consilium.runtime.files import is_dir
+
 DESCRIPTORS_FOLDER: Final = "/proc/self/fd"
 _MFD_CLOEXEC: Final = 1
 
@@ -17,7 +19,7 @@ def open_memory_file(name: str) -> BinaryIO | None:
 
     Some builds of Python, such as conda-forge's, lack `os.memfd_create`, so this calls the C library.
     """
-    if sys.platform != "linux" or not Path(DESCRIPTORS_FOLDER).is_dir():
+    if sys.platform != "linux" or not is_dir(Path(DESCRIPTORS_FOLDER)):
         return None
     create = getattr(ctypes.CDLL(None), "memfd_create", None)
     descriptor = -1 if create is None else create(name.encode(), _MFD_CLOEXEC)

@@ -27,6 +27,7 @@ from consilium.gateway.workflows.staff.draft_store import DraftStore
 from consilium.gateway.workflows.staff.handovers import Handovers
 from consilium.ledger.errors import Refused
 from consilium.runtime.locks import folder_lock
+from tests.support.unreadable_files import failing_listing
 from tests.unit.gateway.stored import count, stored_bytes
 
 ADA, BEN, LEE, SAM = (bytes([one]) * 16 for one in b"ABLS")
@@ -190,3 +191,11 @@ def test_nothing_is_imported_while_an_earlier_releases_endpoint_runs(database, f
     with folder_lock(folder / "endpoint"), pytest.raises(Refused, match=r"database\.not_migrated.*in use"):
         Clients(database)
     assert Clients(database).all() == {}
+
+
+def test_a_folder_that_cannot_be_listed_is_imported_once_it_can(database, folder):
+    (folder / "lists").mkdir()
+    (folder / "lists/Group-ward-3.json").write_text(json.dumps(WARD))
+    with failing_listing(folder / "lists"), pytest.raises(Refused, match=r"database\.not_migrated.*lists"):
+        PatientListStore(database)
+    assert PatientListStore(database).read("Group", "ward-3") == WARD

@@ -10,6 +10,7 @@ import pytest
 
 from consilium.ledger.errors import Refused
 from consilium.runtime import files
+from tests.support.unreadable_files import failing_listing, failing_stat
 
 
 def test_a_node_key_file_is_private_and_round_trips(tmp_path: Path) -> None:
@@ -170,3 +171,36 @@ def test_a_bounded_read_never_reads_beyond_its_limit(tmp_path: Path) -> None:
     assert files.read_bounded(tmp_path / "x", 10) == bytes(10)
     with pytest.raises(Refused, match="more than 9 bytes"):
         files.read_bounded(tmp_path / "x", 9)
+
+
+@pytest.mark.parametrize(
+    ("check", "answers"),
+    [(files.exists, [True, True]), (files.is_file, [True, False]), (files.is_dir, [False, True])],
+)
+def test_a_path_is_absent_only_if_the_disk_says_so(tmp_path, check, answers):
+    (path := tmp_path / "a").touch()
+    assert [check(path), check(tmp_path)] == answers
+    assert not any(map(check, (tmp_path / "missing", path / "below", tmp_path / "null\0")))
+    with failing_stat(path), pytest.raises(OSError, match="Input/output error"):
+        check(path)
+
+
+def test_a_folder_that_cannot_be_listed_is_not_empty(tmp_path):
+    for name in ("b.json", "a.json", "c.txt"):
+        (tmp_path / name).touch()
+    assert files.paths_in(tmp_path, "*.json") == [tmp_path / "a.json", tmp_path / "b.json"]
+    assert files.paths_in(tmp_path / "missing", "*") == files.paths_in(tmp_path / "c.txt", "*") == []
+    with failing_listing(tmp_path), pytest.raises(PermissionError):
+        files.paths_in(tmp_path, "*.json")
+
+
+def test_the_files_below_a_folder_include_links_to_other_folders(tmp_path):
+    folder = tmp_path / "export"
+    for name in ("z", "2026/a", ".hidden/b", "lost+found/c", "../elsewhere/d"):
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).touch()
+    (folder / "latest").symlink_to("2026")
+    (folder / "more").symlink_to(tmp_path / "elsewhere")
+    expected_paths = [folder / name for name in ("more", "z", "2026/a")]
+    assert list(files.files_below(folder, skips_hidden=True)) == expected_paths
+    assert set(files.files_below(folder)) == {*expected_paths, folder / ".hidden/b"}

@@ -294,7 +294,7 @@ def open_wallet_to_change(
             stored_wallet.identity, old_wallet, new_wallet, get_passphrase
         )
     wallet_file = find_wallet(path)
-    if not wallet_file.is_file():
+    if not files.is_file(wallet_file):
         raise Refused("wallet.missing", f"{path}: there is no such file")
     folder_passphrase_file = wallet_file.parent / PASSPHRASE_FILE
     is_managed = WALLET_NAME.fullmatch(wallet_file.name) is not None and files.exists(folder_passphrase_file)

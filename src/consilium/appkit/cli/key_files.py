@@ -18,7 +18,7 @@ from consilium.client.session import ApprovalNeeded, RefusedByLedger
 from consilium.client.user_files import SECRET_MODE, private_folder, write_new
 from consilium.client.wallet.key_choice import NO_ONLINE_KEY
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import exists
+from consilium.runtime.files import exists, is_dir
 
 
 @contextmanager
@@ -67,7 +67,7 @@ def write_secrets(folder: Path, contents_by_name: Mapping[str, bytes]) -> list[P
 
 def _remove(paths: Sequence[Path]) -> None:
     for path in reversed(paths):
-        if path.is_dir():
+        if is_dir(path):
             with suppress(OSError):  # the folder now holds other files
                 path.rmdir()
         else:

@@ -14,7 +14,7 @@ from consilium.config.loader import Config, load_config
 from consilium.config.wallet_passphrase import is_external, wallet_passphrase
 from consilium.database.wallet_folder import ACCOUNT_PREFIX, WALLET_NAME, folder_passphrase, institution_of
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import read_secret
+from consilium.runtime.files import is_file, read_secret
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 def managing_institution(path: Path) -> Config | None:
     """Return the configuration of the institution whose managed wallet a path names, or None for any other path."""
     is_managed_name = ACCOUNT_PREFIX.fullmatch(path.name) or WALLET_NAME.fullmatch(path.name)
-    is_own_file = path.is_symlink() or (path.is_file() and not WALLET_NAME.fullmatch(path.name))
+    is_own_file = path.is_symlink() or (is_file(path) and not WALLET_NAME.fullmatch(path.name))
     return institution_of(path.parent) if is_managed_name and not is_own_file else None
 
 

@@ -12,6 +12,7 @@ from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.database.wallet_folder import institution_of
 from consilium.ledger.errors import Refused
 from consilium.runtime.encodings import as_utf8
+from consilium.runtime.files import is_dir, is_file
 
 LIST_BYTES_MAX: Final = 64 * 1024 * 1024
 
@@ -22,9 +23,9 @@ def patients_in(path: Path) -> list[bytes]:
     Raises:
         Refused: `cli.*` if the file is unreadable or contains an invalid id, or `database.*`.
     """
-    if not path.is_file() and (config := institution_of(path)) is not None:
+    if not is_file(path) and (config := institution_of(path)) is not None:
         return sorted(open_managed_wallets(config, passphrase).accounts())
-    if path.is_dir():
+    if is_dir(path):
         id_texts = sorted({file.name[: 2 * ID_BYTES] for file in path.iterdir()})
     else:
         id_texts = as_utf8(read_given(path, LIST_BYTES_MAX)).decode(errors="replace").split()
@@ -33,6 +34,6 @@ def patients_in(path: Path) -> list[bytes]:
         try:
             patients.append(bytes.fromhex(id_text))
         except ValueError:
-            if not path.is_dir():
+            if not is_dir(path):
                 raise Refused("cli.bad_value", f"{id_text[:100]!r} in {path} is not a patient id") from None
     return [patient for patient in dict.fromkeys(patients) if len(patient) == ID_BYTES]

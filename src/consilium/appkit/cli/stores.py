@@ -16,7 +16,7 @@ from consilium.client.wallet import Wallet
 from consilium.config.layout import CONFIG_FILE
 from consilium.contracts.people import identity
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import exists
+from consilium.runtime.files import exists, is_file
 
 if TYPE_CHECKING:
     from consilium.client.session import Session
@@ -50,7 +50,7 @@ class StoreLocation:
     @property
     def is_in_node_folder(self) -> bool:
         """Whether the store is in an institution's database."""
-        return (self.path.parent / CONFIG_FILE).is_file()
+        return is_file(self.path.parent / CONFIG_FILE)
 
     def open(self, schema: StoreSchema, legacy_paths: Iterable[Path] | None = None) -> Database:
         """Open the database and prepare the store. This call blocks, and the caller closes the database.

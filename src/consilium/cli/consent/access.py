@@ -45,6 +45,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
 from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX
 from consilium.node.membership.genesis import ceremony
+from consilium.runtime.files import is_file
 
 PROOF_FILE: Final = "accounting.proof.json"
 OFF_CHAIN_FILE: Final = "accounting.off-chain.json"
@@ -391,7 +392,7 @@ def check(
         accounting_entry.transaction for accounting_entry in accounting.lines
     ):
         path = folder / accounting_export.receipt_file(transaction_id)
-        if path.is_file():
+        if is_file(path):
             receipt = verify_receipt(_read(path, RECEIPT_BYTES_MAX), genesis_document)
             if receipt.transaction_id != transaction_id:
                 raise Refused("accounting.broken", f"{path}: the receipt belongs to another transaction")
@@ -487,7 +488,7 @@ def _compare_file(path: Path, accounting: Accounting, export_format: Format) -> 
     Raises:
         Refused: `accounting.broken` if the file contradicts the proof.
     """
-    if not path.is_file():
+    if not is_file(path):
         return None
     raw, expected_bytes = _read(path, PROOF_BYTES_MAX), _rendered(accounting, export_format)
     if raw == expected_bytes:

@@ -14,6 +14,7 @@ from consilium.client.custody.fanout import SILENT
 from consilium.client.rpc import RpcClient
 from consilium.config.addresses import GENESIS_FILE
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import is_dir, is_file
 
 CUSTODIANS_MAX: Final = 64
 CALL_TIMEOUT_S: Final = 10.0
@@ -49,7 +50,7 @@ def custodian_targets(custodian_names: Sequence[str] | None) -> list[Target]:
 
 
 def _is_cluster(folder: Path) -> bool:
-    return (folder / GENESIS_FILE).is_file() and (folder / "node-0").is_dir()
+    return is_file(folder / GENESIS_FILE) and is_dir(folder / "node-0")
 
 
 def _running_nodes(folder: Path) -> list[Target]:

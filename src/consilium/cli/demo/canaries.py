@@ -16,6 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from consilium.runtime.files import is_file
+
 CANARY_PREFIX: Final = "zqkanari"
 """The prefix of every canary, so that one search finds them all. It occurs in no language and not in FHIR."""
 NAMES: Final = frozenset({"family", "given", "prefix", "suffix", "name", "line", "city", "district"})
@@ -151,7 +153,7 @@ def find(folders: Iterable[Path], needles: Mapping[str, bytes]) -> Iterator[Cana
 
 def files_below(folders: Iterable[Path]) -> list[Path]:
     """Return every regular file below the folders, sorted."""
-    return sorted(path for folder in folders for path in folder.rglob("*") if path.is_file())
+    return sorted(path for folder in folders for path in folder.rglob("*") if is_file(path))
 
 
 def _chunks(path: Path) -> Iterator[tuple[int, bytes]]:

@@ -16,7 +16,7 @@ from typing import Final
 
 from consilium.config.layout import DEMO_NETWORK
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import exists
+from consilium.runtime.files import exists, is_dir, is_file
 from consilium.testkit.cluster import processes
 from consilium.testkit.cluster.folder import GENESIS_FILE, NodeFolder, cluster_genesis, open_cluster
 
@@ -43,7 +43,7 @@ def display_path(folder: Path) -> str:
 
 def is_demo(folder: Path) -> bool:
     """Return whether a folder contains a demo network."""
-    if not (folder / GENESIS_FILE).is_file():
+    if not is_file(folder / GENESIS_FILE):
         return False
     with contextlib.suppress(Refused):
         return cluster_genesis(folder).network == NETWORK
@@ -77,7 +77,7 @@ def require_free(folder: Path) -> None:
     Raises `Refused` (`demo.folder_taken`, `demo.unwritable`).
     """
     try:
-        is_occupied = exists(folder) and (not folder.is_dir() or any(folder.iterdir()))
+        is_occupied = exists(folder) and (not is_dir(folder) or any(folder.iterdir()))
     except OSError as error:
         raise Refused("demo.unwritable", f"{folder}: {error.strerror}") from None
     if is_occupied:
@@ -97,7 +97,7 @@ def remove_network(folder: Path) -> int:
     if not exists(folder):
         return 0
     if not is_demo(folder):
-        if folder.is_dir() and not any(folder.iterdir()):
+        if is_dir(folder) and not any(folder.iterdir()):
             folder.rmdir()
             return 0
         raise Refused("demo.folder_taken", str(folder))

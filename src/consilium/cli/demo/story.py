@@ -212,6 +212,6 @@ class Story:
 
 def patient_of(folder: Path) -> Wallet | None:
     """Return the demo patient's wallet, or None if the demo stopped before creating it."""
-    if not ((folder / WALLET_FILE).is_file() and (folder / PASSPHRASE_FILE).is_file()):
+    if not (files.is_file(folder / WALLET_FILE) and files.is_file(folder / PASSPHRASE_FILE)):
         return None
     return wallets.load(folder / WALLET_FILE, files.read_secret(folder / PASSPHRASE_FILE))

@@ -20,7 +20,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.app.startup import PASSPHRASE_VARIABLE
 from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS, PROMISE_FOLDER
 from consilium.runtime.clock import CLOCK_VARIABLE
-from consilium.runtime.files import exists, names_in
+from consilium.runtime.files import exists, is_dir, names_in
 
 _FILE: Final = re.compile(r"(?P<file>/.*?): ")
 _KEY: Final = re.compile(r"/.*?: line \d+: \[(?P<section>\w+)\] (?P<key>\w+)")
@@ -88,7 +88,7 @@ def _suggest_for_missing_store(node: ExaminedNode, detail: str) -> str:
         return mount_command
     if {*FOLDERS} & {*names_in(node.config.data_dir)}:
         return _suggest_resync(node, detail.removeprefix("no store in "))
-    for folder in sorted(path for path in node.config.folder.iterdir() if path.is_dir()):
+    for folder in sorted(path for path in node.config.folder.iterdir() if is_dir(path)):
         if {*FOLDERS} <= {*names_in(folder)}:
             return shell_command(["consilium", "node", "set", node.folder, f"node.data_dir={folder.name}"])
     return ""

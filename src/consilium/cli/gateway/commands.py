@@ -25,6 +25,7 @@ from consilium.cli.gateway.wallet import gateway_wallet
 from consilium.config.sections.values import GATEWAY_WORKERS_MAX
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
+from consilium.runtime.files import is_dir
 from consilium.runtime.garbage_collection import tune_garbage_collector
 
 app = group()
@@ -82,7 +83,7 @@ def start(
     def print_fields(fields: dict[str, Any]) -> None:
         report.answer(Answer(fields, "\n".join(f"{name}: {value}" for name, value in fields.items())))
 
-    config = node_config(node) if node.is_dir() else target(str(node)).config
+    config = node_config(node) if is_dir(node) else target(str(node)).config
     if config is None:
         raise Refused(
             "cli.bad_value",

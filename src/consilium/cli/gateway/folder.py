@@ -170,7 +170,7 @@ def _optional_names(node_folder: Path) -> list[str]:
 
     paths = [Path(CARD_FILE), Path(SETTINGS_FILE)]
     paths += [
-        Path(library.FOLDER, path.name) for path in sorted((node_folder / library.FOLDER).glob("*.json"))
+        Path(library.FOLDER, path.name) for path in files.paths_in(node_folder / library.FOLDER, "*.json")
     ]
     if files.exists(node_folder / SETTINGS_FILE):
         with suppress(Refused):  # The gateway reports invalid settings, and does not start with them.
@@ -187,7 +187,7 @@ def _copied_files(config: Config, settings: dict[str, dict[str, Any]]) -> dict[s
         ID_FILE: config.folder / ID_FILE,
     }
     for name in _optional_names(config.folder):
-        if (config.folder / name).is_file():
+        if files.is_file(config.folder / name):
             sources_by_name[name] = config.folder / name
     for section, keys in FILE_KEYS.items():
         for key in keys:

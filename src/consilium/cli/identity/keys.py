@@ -55,7 +55,7 @@ from consilium.ledger.crypto import KEY_BYTES
 from consilium.ledger.errors import Refused
 from consilium.node.membership.keys.rotation import Replacement, replace_keys
 from consilium.runtime.edited_files import read_edited
-from consilium.runtime.files import SECRET_MODE, exists, write_atomically
+from consilium.runtime.files import SECRET_MODE, exists, is_dir, write_atomically
 from consilium.runtime.hardening import NEW_VARIABLE
 
 REQUEST_BYTES_MAX: Final = 4_096
@@ -549,7 +549,7 @@ def change_passphrase(
     A running node is not interrupted. If its configuration names a passphrase file, that file is updated too. If
     the command is interrupted, run it again.
     """
-    config = node_config(place) if place.is_dir() else None
+    config = node_config(place) if is_dir(place) else None
     if config is not None and is_external(config):
         raise Refused(
             "cli.bad_value",

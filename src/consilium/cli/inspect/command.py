@@ -15,7 +15,7 @@ from consilium.appkit.cli.output import ExitStatus, Report, example
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported_lookup
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import exists
+from consilium.runtime.files import exists, is_dir, is_file
 
 EPILOG = example("consilium inspect demo/node-0/genesis.json", "consilium inspect demo/node-0 --height 1")
 STANDARD_INPUT: Final = "-"
@@ -51,7 +51,7 @@ def _is_file(source: str) -> bool:
     if source == STANDARD_INPUT:
         return True
     is_address = source.startswith(("http://", "https://")) or re.fullmatch(r"\S+:[0-9]{1,5}", source)
-    return not Path(source).is_dir() and (exists(Path(source)) or not is_address)
+    return not is_dir(Path(source)) and (exists(Path(source)) or not is_address)
 
 
 def _inspect_file(source: str) -> dict[str, Any]:
@@ -80,9 +80,9 @@ def _inspect_block(source: str, height: int | None) -> dict[str, Any]:
         async with RpcClient(node.url, node.token, tls=node.tls) as rpc:
             return await blocks.block_from_rpc(rpc, height)
 
-    if Path(source).is_file():
+    if is_file(Path(source)):
         raise Refused("cli.bad_value", f"--height is for nodes, and {source} is a file")
-    if not Path(source).is_dir():
+    if not is_dir(Path(source)):
         return asyncio.run(fetch_block())
     try:
         return blocks.block_from_store(node_config(Path(source)), height)

@@ -46,6 +46,7 @@ from consilium.node.membership.invitations.issuing import (
 )
 from consilium.node.membership.invitations.progress import Progress, describe_progress
 from consilium.runtime.clock import wall_ms
+from consilium.runtime.files import is_dir
 
 DEFAULT_NAME: Final = "consilium"
 
@@ -152,7 +153,7 @@ def _founder(name_or_id: str, cards: Sequence[ceremony.FoundingCard]) -> bytes:
 @reported
 def show(report: Report, genesis_file: Annotated[Path, argument("GENESIS", "The genesis file.")]) -> None:
     """Show a genesis file's chain id, start time, founders and settings."""
-    if genesis_file.is_dir():
+    if is_dir(genesis_file):
         advice = "for a node, run `consilium chain validators` or `consilium chain peers`"
         raise Refused("config.unreadable", f"{genesis_file} is a folder, but a file is needed; {advice}")
     genesis = ceremony.read_genesis(genesis_file)

@@ -172,7 +172,7 @@ def join(
     """
     if genesis_file is None:
         node_folder = (cards or [Path(NODE_FOLDER)])[0]
-        if folder.is_dir() or len(cards or ()) > 1:
+        if files.is_dir(folder) or len(cards or ()) > 1:
             raise typer.BadParameter("give an invitation, or --genesis and the cards of the other nodes")
         with reporting(as_json) as report:
             report.answer(

@@ -10,6 +10,7 @@ from consilium.appkit import plugins
 from consilium.formats import strict
 from consilium.formats.recognition import recognise
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import is_file
 
 CHART: Final = "chart"
 EXAMINED_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -42,7 +43,7 @@ def read_as(file: Path, application: str | None) -> dict[str, Any] | None:
         if (converted := converters[application](file)) is None:
             raise Refused("cli.bad_value", f"{file} is not in a format that {application} reads")
         return {"application": application, "read": converted}
-    if not file.is_file():
+    if not is_file(file):
         return None
     with file.open("rb") as stream:
         head = stream.read(EXAMINED_BYTES_MAX)

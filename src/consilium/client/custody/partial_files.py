@@ -16,7 +16,7 @@ from typing import BinaryIO, Final
 
 from consilium.client.crypto.record_streams import ResumableDecryptor
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import SECRET_MODE, sync_folder
+from consilium.runtime.files import SECRET_MODE, is_file, sync_folder
 
 PART_SUFFIX: Final = ".part"
 RESERVE_BYTES: Final = 16 * 1024 * 1024
@@ -51,7 +51,7 @@ def open_exclusive(path: Path, buffering: int = -1) -> BinaryIO:
 def part_bytes(target: Path) -> int:
     """Return the size of the partial download for `target`, or 0 if there is none."""
     part_path = target.with_name(target.name + PART_SUFFIX)
-    return part_path.stat().st_size if part_path.is_file() else 0
+    return part_path.stat().st_size if is_file(part_path) else 0
 
 
 class PartFile:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import is_dir, is_file
 
 READ_BYTES: Final = 1024 * 1024
 COMPRESSION_RATIO_MAX: Final = 100
@@ -63,9 +64,9 @@ class Folder(PackageFiles):
         file_names = []
         for path in self._path.rglob("*"):
             name = path.relative_to(self._path).as_posix()
-            if path.is_symlink() or not (path.is_dir() or path.is_file()):
+            if path.is_symlink() or not (is_dir(path) or is_file(path)):
                 raise Refused("export.invalid", f"{name!r} is a link or a special file")
-            if path.is_file() and not _is_desktop_metadata(name):
+            if is_file(path) and not _is_desktop_metadata(name):
                 file_names.append(name)
         return sorted(file_names)
 
@@ -107,10 +108,10 @@ class _Archive(PackageFiles):
 @contextmanager
 def open_package(path: Path) -> Iterator[PackageFiles]:
     """Open a folder or a ZIP archive. Raises Refused `cli.unreadable` or `export.invalid`."""
-    if path.is_dir():
+    if is_dir(path):
         yield Folder(path)
         return
-    if not path.is_file():
+    if not is_file(path):
         raise Refused("cli.unreadable", f"{path} is not a folder or a regular file")
     try:
         archive = zipfile.ZipFile(path)

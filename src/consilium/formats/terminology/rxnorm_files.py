@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from consilium.formats.terminology.table_files import BAD_TABLE, NAME_CHARS_MAX, ROWS_MAX
 from consilium.formats.terminology.tables import Drug, DrugTable
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import exists
+from consilium.runtime.files import exists, is_dir
 
 CONCEPTS: Final = "RXNCONSO.RRF"
 RELATIONSHIPS: Final = "RXNREL.RRF"
@@ -39,7 +39,7 @@ _Concepts = Mapping[str, tuple[str, str]]
 
 def is_release(path: Path) -> bool:
     """Return whether a path should be read as a release of RxNorm: a folder, or one of its files."""
-    return path.is_dir() or path.suffix.upper() == ".RRF"
+    return is_dir(path) or path.suffix.upper() == ".RRF"
 
 
 def read_release(path: Path, name: str = "") -> DrugTable:
@@ -50,8 +50,8 @@ def read_release(path: Path, name: str = "") -> DrugTable:
     """
     if len(name) > NAME_CHARS_MAX or not name.isprintable():
         raise BAD_TABLE(f"a table's name must have at most {NAME_CHARS_MAX} printable characters")
-    folder = path if path.is_dir() else path.parent
-    folder = folder / "rrf" if (folder / "rrf").is_dir() else folder
+    folder = path if is_dir(path) else path.parent
+    folder = folder / "rrf" if is_dir(folder / "rrf") else folder
     concepts = {
         fields[0]: (fields[12], fields[14])
         for fields in _rows(folder / CONCEPTS)

@@ -14,6 +14,7 @@ from consilium.formats.views.definition import View
 from consilium.formats.views.runner import Row, rows_of
 from consilium.ledger.catalogue import entry_of
 from consilium.ledger.errors import Refusal, Refused
+from consilium.runtime.files import files_below, is_dir, is_file
 
 SUFFIXES: Final = (".json", ".ndjson", ".jsonl", ".xml")
 
@@ -23,12 +24,12 @@ _BAD_INPUT: Final = Refusal("views.bad_input", *entry_of("views.bad_input")[:2])
 
 def files_in(path: Path) -> list[Path]:
     """Return a file itself, or the FHIR files below a folder in the order of their names."""
-    if not path.is_dir():
+    if not is_dir(path):
         return [path]
     fhir_files = sorted(
         child_path
-        for child_path in path.rglob("*")
-        if child_path.is_file() and _name(child_path).endswith(SUFFIXES)
+        for child_path in files_below(path)
+        if is_file(child_path) and _name(child_path).endswith(SUFFIXES)
     )
     if not fhir_files:
         raise _BAD_INPUT(f"{path} contains no file that ends in {', '.join(SUFFIXES)}")

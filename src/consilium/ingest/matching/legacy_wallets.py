@@ -13,12 +13,12 @@ from consilium.database.wallet_folder import KEY_DIGITS, WALLET_NAME
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import names_in, read_bounded
+from consilium.runtime.files import is_dir, names_in, read_bounded
 
 
 def paths(config: Config) -> Iterator[Path]:
     """Yield the managed wallets' files. A symbolic link is skipped, because its target belongs to someone else."""
-    if (folder := wallet_folder.folder_of(config)) is None or not folder.is_dir():
+    if (folder := wallet_folder.folder_of(config)) is None or not is_dir(folder):
         return
     names = [name for name in names_in(folder) if WALLET_NAME.fullmatch(name)]
     if names:

@@ -7,7 +7,6 @@ calls block and are CPU-heavy, so run them off the event loop.
 from __future__ import annotations
 
 import hashlib
-import os
 from array import array
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -32,6 +31,7 @@ from consilium.ingest.readers.unsupported import unsupported_format_error
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.problems import Problems, refuse
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import files_below, is_dir
 from consilium.runtime.workers import Workers
 
 FILES_MAX: Final = 100_000
@@ -347,20 +347,15 @@ def files_in(paths: Iterable[Path]) -> Iterator[Path]:
 
     Raises:
         Refused: `bundle.oversized` if there are more than FILES_MAX.
+        OSError: If a folder cannot be listed.
     """
     count = 0
     for path in paths:
-        for file in _walk_files(path) if path.is_dir() else [path]:
+        for file in files_below(path, skips_hidden=True) if is_dir(path) else [path]:
             count += 1
             if count > FILES_MAX:
                 raise Refused("bundle.oversized", f"more than {FILES_MAX} files: import them in several runs")
             yield file
-
-
-def _walk_files(folder: Path) -> Iterator[Path]:
-    for base, folders, names in os.walk(folder):
-        folders[:] = sorted(name for name in folders if not name.startswith("."))
-        yield from (Path(base) / name for name in sorted(names) if not name.startswith("."))
 
 
 def _size(path: Path) -> int:

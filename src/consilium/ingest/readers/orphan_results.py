@@ -15,6 +15,7 @@ from consilium.ingest.readers import reference_names
 from consilium.ingest.readers.charts import Chart
 from consilium.ingest.readers.patients import Person
 from consilium.ingest.readers.spool import Spool
+from consilium.runtime.files import is_dir
 
 RANDOM_CHARS_MIN: Final = 16
 """Shorter ids may be sequential or based on initials."""
@@ -60,7 +61,7 @@ def name_patients(parts: Sequence[ChartSource], spool: Spool) -> None:
 
 def _folder(path: Path) -> Path:
     """Return a file's folder. A multi-file export's path is already a folder."""
-    return path if path.is_dir() else path.parent
+    return path if is_dir(path) else path.parent
 
 
 def _unique_names(chart: Chart, spool: Spool) -> Iterable[str]:

@@ -6,6 +6,7 @@ import gzip
 import json
 import zipfile
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -16,6 +17,7 @@ from consilium.ingest.readers import charts, content
 from consilium.ingest.readers.input_files import InputFiles, Outcome, Reader, read_chart
 from consilium.ledger.errors import Refused
 from consilium.testkit.synthetic.patients import generate_bundle, generate_population
+from tests.support.unreadable_files import failing_listing
 
 Build = Callable[..., dict[str, Any]]
 
@@ -461,3 +463,18 @@ def test_each_patient_of_an_export_names_the_file_that_has_only_that_patient(tmp
     files = [part.patient_file for part in reader.read([tmp_path]).parts]
     reader.close()
     assert files == [tmp_path / "first.json", tmp_path / "second.json", None, None]
+
+
+def test_an_import_does_not_skip_a_subfolder_that_it_cannot_list(tmp_path):
+    (tmp_path / "ward").mkdir()
+    with closing(Reader()) as reader, failing_listing(tmp_path / "ward"), pytest.raises(PermissionError):
+        reader.read([tmp_path])
+
+
+def test_an_import_reports_a_link_to_another_folder(tmp_path):
+    for name in ("export", "elsewhere"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "export/ward").symlink_to(tmp_path / "elsewhere")
+    with closing(Reader()) as reader:
+        (outcome,) = reader.read([tmp_path / "export"]).outcomes
+    assert (outcome.path.name, outcome.refusal.code) == ("ward", "bundle.unreadable")

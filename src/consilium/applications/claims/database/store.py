@@ -19,7 +19,7 @@ from contextlib import AbstractAsyncContextManager, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
 
-from consilium.appkit import StoreLocation
+from consilium.appkit import StoreLocation, is_dir
 from consilium.applications.claims.contract import Claim
 from consilium.applications.claims.database.values import (
     BOOK_FILE as BOOK_FILE,
@@ -495,7 +495,7 @@ class ClaimsDatabase:
         if not isinstance(self._location, StoreLocation):
             self._database = self._location
             self._database.prepare(SCHEMA)
-        elif self.path.name and self.path.parent.is_dir():
+        elif self.path.name and is_dir(self.path.parent):
             self._database = self._location.open(SCHEMA)
         else:
             raise BOOK_UNUSABLE(f"{self.path}: it is not a file name in an existing folder")

@@ -13,6 +13,7 @@ from decimal import Decimal
 from pathlib import Path, PurePosixPath
 from typing import Any, Final
 
+from consilium.appkit import is_file
 from consilium.applications.devices.formats import readers, withings
 from consilium.applications.devices.formats.apple_health import AppleHealthExport
 from consilium.applications.devices.formats.files import Part, apple_export_in, format_of, open_readings
@@ -167,7 +168,7 @@ def _is_device_file(path: Path) -> bool:
         with suppress(zipfile.BadZipFile, Refused), zipfile.ZipFile(path) as archive:
             names = {PurePosixPath(name).name.casefold() for name in archive.namelist()}
             return not names.isdisjoint(withings.FILES) or apple_export_in(archive) is not None
-    if file_format or not path.is_file():
+    if file_format or not is_file(path):
         return file_format == "apple-health"
     with path.open("rb") as file:
         head = as_utf8(file.read(HEAD_BYTES)).lstrip()

@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path, PurePosixPath
 from typing import IO, Final, NamedTuple
 
+from consilium.appkit import is_file
 from consilium.applications.devices.errors import BAD_DOCUMENT
 from consilium.applications.devices.formats import withings
 from consilium.applications.devices.formats.table_rows import TABLE_BYTES_MAX
@@ -55,7 +56,7 @@ def open_readings(path: Path) -> Iterator[IO[bytes] | list[Part]]:
 def format_of(path: Path) -> str:
     """Return the key of a regular file's recognised format, or an empty string. A pipe is not consumed."""
     try:
-        if not path.is_file():
+        if not is_file(path):
             return ""
         with path.open("rb") as file:
             file_format = recognition.recognise(file.read(HEAD_BYTES))

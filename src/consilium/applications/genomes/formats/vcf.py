@@ -18,6 +18,7 @@ from itertools import chain
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
+from consilium.appkit import is_file
 from consilium.applications.genomes.errors import BAD_VCF, MULTI_SAMPLE, TRUNCATED
 from consilium.applications.genomes.formats import builds, libraries
 from consilium.applications.genomes.model.panel import chromosome_name
@@ -78,7 +79,7 @@ def open_vcf(path: Path) -> Iterator[Vcf]:
     Raises:
         Refused: `genomes.truncated`, `genomes.multi_sample`, `genomes.bad_vcf` or `cli.unreadable`, also from `lines`.
     """
-    if not path.is_file():
+    if not is_file(path):
         raise Refused("cli.unreadable", f"{path}: there is no such file")
     with ExitStack() as stack:
         try:

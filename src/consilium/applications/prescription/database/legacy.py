@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from pathlib import Path
 
-from consilium.appkit import Config
+from consilium.appkit import Config, paths_in
 from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.formats.slip_files import FOLDER, SUFFIX, read_saved
 from consilium.database import DatabaseTransaction
@@ -18,7 +18,7 @@ def paths(config: Config) -> Iterable[Path]:
 
 def files_in(folder: Path) -> Iterable[Path]:
     """Return the slips' files in a folder."""
-    return sorted(folder.glob(f"*{SUFFIX}"))
+    return paths_in(folder, f"*{SUFFIX}")
 
 
 def load(transaction: DatabaseTransaction, path: Path) -> None:

@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from consilium.appkit import is_dir, is_file, paths_in
 from consilium.client import read_given
 from consilium.formats import ListedMedication, decision_records, list_medications, strict, values
 from consilium.ledger.api import Refused
@@ -28,10 +29,10 @@ class ChartMedication(NamedTuple):
 
 def medicines(path: Path, now_ms: int) -> list[ChartMedication]:
     """Read the medications from a file or a folder. Raises Refused `cli.bad_value`, `cli.unreadable`."""
-    files = sorted(path.glob("*.json"))[:FILES_MAX] if path.is_dir() else [path]
+    files = paths_in(path, "*.json")[:FILES_MAX] if is_dir(path) else [path]
     resources_by_file = {file.name: values.resources(_read(file)) for file in files}
     resources = [resource for file_resources in resources_by_file.values() for resource in file_resources]
-    is_confirmed_by_file = _read_index(path if path.is_dir() else path.parent)
+    is_confirmed_by_file = _read_index(path if is_dir(path) else path.parent)
     unconfirmed_ids: set[int] = set()
     for name, file_resources in resources_by_file.items():
         if is_confirmed_by_file.get(name) is False:
@@ -59,7 +60,7 @@ def _read_index(folder: Path) -> dict[str, bool]:
     index = folder / INDEX_FILE
     return {
         values.text(row.get("file")): row.get("confirmed") is not False and not row.get("patient_supplied")
-        for row in values.parts(_read(index) if index.is_file() else None)
+        for row in values.parts(_read(index) if is_file(index) else None)
     }
 
 

@@ -7,7 +7,7 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
-from consilium.appkit import exists, read_bounded
+from consilium.appkit import exists, paths_in, read_bounded
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
@@ -88,7 +88,7 @@ class SlipFiles:
 
     def starting_with(self, name_prefix: str) -> list[tuple[str, SavedSlip]]:
         """Return the slips whose local names start with `name_prefix`."""
-        paths = sorted(self._path.glob(f"{name_prefix}*{SUFFIX}"))[:SLIPS_MAX]
+        paths = paths_in(self._path, f"{name_prefix}*{SUFFIX}")[:SLIPS_MAX]
         named_slips = [(path.stem, read_saved(path).stored_slip) for path in paths]
         self._paths_by_view.update(
             (stored_slip.slip().view, path) for path, (_, stored_slip) in zip(paths, named_slips, strict=True)

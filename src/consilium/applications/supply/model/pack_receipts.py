@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 
+from consilium.appkit import files_below, is_dir, is_file
 from consilium.applications.supply.contract import MADE_OF_MAX
 from consilium.applications.supply.errors import NO_NOTE
 from consilium.applications.supply.model import gs1_keys
@@ -75,8 +76,8 @@ def read(files: Sequence[Path]) -> list[PackReceipt]:
     receipts: dict[PackReceipt, None] = {}
     for path in files:
         file_paths = (
-            sorted(file_path for file_path in path.rglob("*") if file_path.is_file())
-            if path.is_dir()
+            sorted(file_path for file_path in files_below(path) if is_file(file_path))
+            if is_dir(path)
             else [path]
         )
         for file_path in file_paths:

@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from consilium.appkit import sync_folder
+from consilium.appkit import is_dir, sync_folder
 from consilium.applications.timestamps.contract import EMPTY
 from consilium.applications.timestamps.errors import BAD_DATA, BAD_PROOF
 from consilium.applications.timestamps.formats.proofs import PROOF_BYTES_MAX, Proof, Verifier
@@ -53,7 +53,7 @@ def find(paths: Sequence[Path], proofs_folder: Path | None) -> Listing:
     targets_by_proof: dict[str, Target] = {}
     skipped, found_proofs = [], set()
     for path in paths:
-        root_path, is_folder = os.path.abspath(path), path.is_dir()
+        root_path, is_folder = os.path.abspath(path), is_dir(path)
         if not is_folder and proofs_folder is None and _is_next_to_its_file(root_path):
             root_path = root_path.removesuffix(SUFFIX)
         for file in _walk(root_path) if is_folder else [root_path]:
@@ -77,7 +77,7 @@ def find(paths: Sequence[Path], proofs_folder: Path | None) -> Listing:
         if (
             is_folder
             and proofs_folder is not None
-            and (proof_folder := proofs_folder / os.path.basename(root_path)).is_dir()
+            and is_dir(proof_folder := proofs_folder / os.path.basename(root_path))
         ):
             unmatched_paths = (
                 proof_path

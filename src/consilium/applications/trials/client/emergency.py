@@ -19,7 +19,7 @@ from typing import Final
 
 import msgspec
 
-from consilium.appkit import SECRET_MODE, read_bounded, write_atomically
+from consilium.appkit import SECRET_MODE, is_dir, is_file, read_bounded, write_atomically
 from consilium.applications.trials.client import queries, unblinded
 from consilium.applications.trials.contract.participants import ASSIGNMENT
 from consilium.applications.trials.contract.randomisation import HOUR_MS
@@ -79,7 +79,7 @@ def open_now(folder: Path, wallet: Wallet, participant_id: bytes, reason: str, n
     if not reason.strip():
         raise NO_REASON("say in a few words what the emergency is")
     path = folder / f"{participant_id.hex()}.arm"
-    if not path.is_file():
+    if not is_file(path):
         raise UNKNOWN(
             f"{folder} has no allocation for {participant_id.hex()}: `consilium trials stock` copies new ones"
         )
@@ -105,10 +105,10 @@ def openings(folder: Path) -> list[Opening]:
 
     A line truncated by a crash is skipped, because its arm was never disclosed.
     """
-    if not folder.is_dir():
+    if not is_dir(folder):
         raise UNKNOWN(f"there is no folder {folder}: name the one that `consilium trials open` used")
     path = folder / LOG
-    lines = read_bounded(path, LOG_BYTES_MAX).splitlines() if path.is_file() else []
+    lines = read_bounded(path, LOG_BYTES_MAX).splitlines() if is_file(path) else []
     unblindings_by_participant: dict[bytes, Opening] = {}
     for line in lines:
         with suppress(msgspec.DecodeError):

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from consilium.appkit import Config
+from consilium.appkit import Config, paths_in
 from consilium.applications.trials.database.tables import LogTables, log_key
 from consilium.applications.trials.database.values import FOLDER, SUFFIX, Batch, Person, SavedInvitation
 from consilium.applications.trials.model.private_data import Entry
@@ -28,7 +28,7 @@ class _Line(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 def paths(config: Config) -> Iterable[Path]:
     """Return the log files in a node's folder."""
-    return sorted((config.folder / FOLDER).glob(f"*{SUFFIX}"))
+    return paths_in(config.folder / FOLDER, f"*{SUFFIX}")
 
 
 def load(transaction: DatabaseTransaction, path: Path) -> None:

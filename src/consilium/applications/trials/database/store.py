@@ -15,7 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
-from consilium.appkit import LazyStore, StoreLocation
+from consilium.appkit import LazyStore, StoreLocation, is_dir
 from consilium.applications.trials.database.values import (
     FOLDER as FOLDER,
     NAME_CHARS_MAX as NAME_CHARS_MAX,
@@ -166,7 +166,7 @@ class SiteLog:
         location = replace(self._location, path=self.path.parent)
         if location.path.name != FOLDER or not location.is_in_node_folder:
             location = self._location
-            if not self.path.name or not self.path.parent.is_dir():
+            if not self.path.name or not is_dir(self.path.parent):
                 raise BAD_BOOK(f"{self.path}: it is not a file name in an existing folder")
         database = location.open(SCHEMA, [self.path])
         self._key = log_key(database, self.path)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from consilium.appkit import Answer, ExitStatus, committed, error_value, exists, qr, table
+from consilium.appkit import Answer, ExitStatus, committed, error_value, exists, is_dir, qr, table
 from consilium.applications.vaccination.cli import parsers, printout
 from consilium.applications.vaccination.client import Issued
 from consilium.applications.vaccination.errors import BAD_FILE
@@ -48,7 +48,7 @@ class OutputPaths:
     def __init__(self, destination: Path | None, count: int) -> None:
         """Check the destination before anything is certified. Raises `cli.unwritable` if it cannot be used."""
         self._folder = (
-            destination if destination is not None and (count != 1 or destination.is_dir()) else Path()
+            destination if destination is not None and (count != 1 or is_dir(destination)) else Path()
         )
         self._file = None if destination is None or self._folder is destination else destination
         if self._folder != Path():

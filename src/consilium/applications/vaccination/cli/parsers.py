@@ -9,7 +9,7 @@ from datetime import date
 from pathlib import Path
 from typing import Annotated, Final
 
-from consilium.appkit import exists, in_utf8, option
+from consilium.appkit import exists, in_utf8, is_dir, option
 from consilium.applications.vaccination.errors import BAD_ENTRY
 from consilium.applications.vaccination.formats import cells, qr_codes, readers, tables
 from consilium.applications.vaccination.formats.tables import ParsedEntry
@@ -181,5 +181,5 @@ def file_name(folder: Path, vaccination: Vaccination, is_same: Callable[[Path], 
 
 def read_genesis(path: Path) -> Genesis:
     """Read a genesis file, or the one in a node's folder. Raises `config.*` or `genesis.malformed`."""
-    file = path / GENESIS_FILE if path.is_dir() else path
+    file = path / GENESIS_FILE if is_dir(path) else path
     return genesis_from_json(read_edited(file, GENESIS_BYTES_MAX))

@@ -72,7 +72,7 @@ class DemoState(msgspec.Struct):
 def load_state(folder: Path) -> DemoState:
     """Return the saved state, or an empty one. This call blocks."""
     path = folder / STATE_FILE
-    if not path.is_file():
+    if not files.is_file(path):
         return DemoState()
     return msgspec.json.decode(files.read_bounded(path, STATE_BYTES_MAX), type=DemoState)
 

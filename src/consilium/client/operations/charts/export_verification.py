@@ -31,6 +31,7 @@ from consilium.ledger import crypto
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.genesis import Genesis, genesis_from_json
 from consilium.ledger.receipt import verify_receipt
+from consilium.runtime.files import is_dir, is_file
 
 FILE_BYTES_MAX: Final = 1024 * 1024 * 1024
 """The limit for the index, the keys and the receipts, which are read into memory."""
@@ -51,8 +52,8 @@ def is_export(path: Path) -> bool:
     Returns:
         True for a folder or a ZIP archive with an export's index, or with a BagIt declaration and a signature.
     """
-    if path.is_dir():
-        return _has_markers(lambda name: (path / name).is_file())
+    if is_dir(path):
+        return _has_markers(lambda name: is_file(path / name))
     try:
         with open_package(path) as files:
             return _has_markers(set(files.names()).__contains__)

@@ -20,7 +20,7 @@ from consilium.client.rpc.disclosure_log import StaffRead
 from consilium.database import Database, DatabaseTransaction, StoreSchema, Unowned
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
-from consilium.runtime.files import exists, names_in, sync_folder, write_atomically
+from consilium.runtime.files import exists, names_in, paths_in, sync_folder, write_atomically
 
 FOLDER: Final = "audit-spool"
 SPOOL_BYTES_MAX: Final = 256 * 1024 * 1024
@@ -129,5 +129,5 @@ def _owner(database: Database, patient: bytes | None) -> str:
 def _delete_files(transaction: DatabaseTransaction, patient: bytes) -> None:
     """Delete a patient's files in this process's folder. Other gateways discard theirs when they drain the spool."""
     database = transaction.database
-    for path in (database.folder / FOLDER).glob(f"*-{_owner(database, patient)}*"):
+    for path in paths_in(database.folder / FOLDER, f"*-{_owner(database, patient)}*"):
         path.unlink(missing_ok=True)

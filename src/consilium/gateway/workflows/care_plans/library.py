@@ -14,6 +14,7 @@ from consilium.formats.fhir.strict_json import read_json
 from consilium.formats.fhir.values import Resource
 from consilium.formats.input_limits import DEPTH_MAX
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import paths_in
 
 FOLDER: Final = "care-plans"
 EXAMPLES: Final = Path(definitions.__file__).with_name("examples")
@@ -79,4 +80,4 @@ class Library:
             return summary | {"problem": refusal.words}
 
     def _paths(self) -> dict[str, Path]:
-        return {path.stem: path for folder in self._folders for path in folder.glob("*.json")}
+        return {path.stem: path for folder in self._folders for path in paths_in(folder, "*.json")}
