@@ -6,12 +6,13 @@ import base64
 import hashlib
 import io
 import json
+import os
 import textwrap
 import zlib
 
 import pytest
-from pypdf import PdfWriter
-from pypdf.generic import DecodedStreamObject, DictionaryObject, NameObject
+from pypdf import PdfWriter, __version__ as pypdf_version
+from pypdf.generic import DecodedStreamObject, DictionaryObject, NameObject, NumberObject
 
 from consilium.client.crypto.part_tags import ORIGINAL_TITLE
 from consilium.ingest.classification import file_text
@@ -100,6 +101,51 @@ def pdf_with_form(form_text, stream_filter=None):
 @pytest.mark.parametrize(("text", "expected"), [(ORDINARY, GENERAL), (SENSITIVE, ("hiv",))])
 def test_the_text_of_a_form_in_a_pdf_file_is_read(text, expected):
     assert categories(letter(pdf_with_form(text), "application/pdf")) == expected
+
+
+def pdf_with_truetype_font(text, font_key=None):
+    """Return a letter in an embedded TrueType font with the symbolic flag. `font_key` adds a map to its characters."""
+    writer, content = PdfWriter(clone_from=io.BytesIO(pdf(text))), io.BytesIO()
+    font, font_file, unicode_map = (
+        writer.pages[0]["/Resources"]["/Font"]["/F1"],
+        DecodedStreamObject(),
+        DecodedStreamObject(),
+    )
+    font_file.set_data(b"\0\1\0\0")
+    unicode_map.set_data(b"1 beginbfrange\n<20> <7e> <0020>\nendbfrange")
+    font[NameObject("/Subtype")], font[NameObject("/BaseFont")] = (
+        NameObject("/TrueType"),
+        NameObject("/AAAAAA+Sans"),
+    )
+    font[NameObject("/FontDescriptor")] = DictionaryObject(
+        {NameObject("/Flags"): NumberObject(4), NameObject("/FontFile2"): writer._add_object(font_file)}
+    )
+    character_maps = {
+        "/ToUnicode": writer._add_object(unicode_map),
+        "/Encoding": NameObject("/WinAnsiEncoding"),
+    }
+    if font_key:
+        font[NameObject(font_key)] = character_maps[font_key]
+    writer.write(content)
+    return content.getvalue()
+
+
+@pytest.fixture
+def without_fonttools(tmp_path, monkeypatch):
+    """Hide fontTools from the reader's process, because only the development environment has it."""
+    (tmp_path / "fontTools.py").write_text("raise ImportError")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+
+
+@pytest.mark.parametrize("font_key", ["/ToUnicode", "/Encoding"])
+@pytest.mark.parametrize(("text", "expected"), [(ORDINARY, GENERAL), (SENSITIVE, ("hiv",))])
+def test_an_embedded_truetype_font_needs_no_fonttools(without_fonttools, font_key, text, expected):
+    assert categories(letter(pdf_with_truetype_font(text, font_key), "application/pdf")) == expected
+
+
+@pytest.mark.skipif(pypdf_version.startswith("7.4."), reason="This version assumes the standard encoding.")
+def test_an_embedded_font_with_unknown_characters_is_unread(without_fonttools):
+    assert categories(letter(pdf_with_truetype_font(ORDINARY), "application/pdf")) == RESTRICTED
 
 
 UNREAD = {
