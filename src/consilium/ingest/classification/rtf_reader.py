@@ -28,11 +28,13 @@ _RTF_WITHOUT_TEXT: Final = frozenset(
     """.split()  # noqa: SIM905
 )
 """The destinations that hold only formatting, times and people's names. Every other destination is read as text."""
+_RTF_TEXT_BOXES: Final = ("shptxt", "dptxbxtext")
+"""striprtf reads these destinations, but joins their first word to the text before them."""
 _RTF_TOKEN: Final = re.compile(r"(\\\*\s*)?\\([a-zA-Z]+)(-?\d+)?|\\.", re.DOTALL)
 _RTF_BRACE: Final = re.compile(r"\\pict(?![a-z])|\\.|[{}]", re.DOTALL)
 _RTF_NUMERIC_PROPERTY: Final = re.compile(r"\{\\sv -?\d*\}")
 _RTF_MARGINS: Final = re.compile(
-    r"(?:\\\*\s*)?\\(?:header[lrf]?|footer[lrf]?|footnote|shp|shpinst|shptxt)(?![a-z])"
+    r"(?:\\\*\s*)?\\(?:header[lrf]?|footer[lrf]?|footnote|shp|shpinst|shptxt|dptxbxtext)(?![a-z])"
 )
 """The parts that a reader sees, but that striprtf would skip."""
 _RTF_RAISED: Final = re.compile(r"\\(?:super|up[1-9]\d*)(?![a-z]) ?")
@@ -70,7 +72,7 @@ def _rtf_text(document: str) -> str:
 
 def _readable_destination(token: re.Match[str]) -> str:
     """Replace the start of a destination that striprtf would skip, unless it holds no text."""
-    is_skipped = token[1] or token[2] in destinations
+    is_skipped = token[1] or token[2] in destinations or token[2] in _RTF_TEXT_BOXES
     return r"\par " if is_skipped and token[2] not in _RTF_WITHOUT_TEXT else token[0]
 
 

@@ -84,6 +84,18 @@ def test_a_blank_page_beside_the_text_changes_nothing(text, expected):
     assert categories(letter(content.getvalue(), "application/pdf")) == expected
 
 
+@pytest.mark.parametrize(
+    ("shape_property", "box_text"),
+    [
+        (r"{\sn wzName}{\sv Textfeld}", "HIV positive"),
+        (r"{\sn wzDescription}{\sv She takes Biktarvy}", "Note"),
+    ],
+)
+def test_a_text_box_in_rtf_is_not_joined_to_its_name_or_description(shape_property, box_text):
+    shape = rf"{{\shp{{\*\shpinst{{\sp{shape_property}}}{{\shptxt\pard {box_text}\par}}}}}}"
+    assert categories(letter(rf"{{\rtf1 {ORDINARY}{shape}}}", "text/rtf")) == ("hiv",)
+
+
 def pdf_with_form(form_text, stream_filter=None):
     """Return an ordinary letter that draws more text from a form, as merged and stamped files do."""
     writer, content = PdfWriter(clone_from=io.BytesIO(pdf(ORDINARY, b"/Form Do"))), io.BytesIO()
