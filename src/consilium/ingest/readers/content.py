@@ -16,7 +16,8 @@ import tempfile
 import zipfile
 import zlib
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from importlib import import_module
 from pathlib import Path
 from typing import IO, Final
 
@@ -203,11 +204,18 @@ def _copy_bounded(reader: IO[bytes] | gzip.GzipFile, unpacked_file: IO[bytes], a
             if size > FILE_BYTES_MAX:
                 raise Refused("bundle.oversized", f"the archive unpacks to more than {FILE_BYTES_MAX} bytes")
             unpacked_file.write(chunk)
-    except (EOFError, zlib.error, zipfile.BadZipFile, gzip.BadGzipFile) as error:
+    except (EOFError, zlib.error, zipfile.BadZipFile, gzip.BadGzipFile, *_optional_codec_errors()) as error:
         raise Refused("bundle.unreadable", f"the {archive_format} archive is damaged: {error}") from None
     except OSError as error:
         raise Refused("bundle.unreadable", f"while unpacking: {error.strerror or error}") from None
     return size
+
+
+def _optional_codec_errors() -> Iterator[type[Exception]]:
+    """Yield the errors of the compression methods that a build of Python may lack."""
+    for module, name in (("lzma", "LZMAError"), ("compression.zstd", "ZstdError")):
+        with suppress(ImportError):
+            yield getattr(import_module(module), name)
 
 
 def _spool() -> IO[bytes]:

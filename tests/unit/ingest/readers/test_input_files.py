@@ -478,3 +478,17 @@ def test_an_import_reports_a_link_to_another_folder(tmp_path):
     with closing(Reader()) as reader:
         (outcome,) = reader.read([tmp_path / "export"]).outcomes
     assert (outcome.path.name, outcome.refusal.code) == ("ward", "bundle.unreadable")
+
+
+@pytest.mark.parametrize("method", ["DEFLATED", "BZIP2", "LZMA", "ZSTANDARD"])
+def test_a_damaged_member_is_refused_whatever_its_compression(tmp_path, method):
+    path = tmp_path / "export.zip"
+    try:
+        with zipfile.ZipFile(path, "w", getattr(zipfile, f"ZIP_{method}")) as archive:
+            archive.writestr("a.json", json.dumps(list(range(5_000))))
+    except RuntimeError:
+        pytest.skip(f"this Python lacks {method}")
+    raw = path.read_bytes()
+    path.write_bytes(raw[:41] + b"\xff" * 100 + raw[141:])
+    with pytest.raises(Refused, match=r"bundle\.unreadable"):
+        list(content.contents_of(path))
