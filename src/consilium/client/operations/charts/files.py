@@ -145,7 +145,7 @@ def header_of(source: Path) -> HeaderFields:
     Returns:
         The header of a `Binary` record. An unknown type becomes `application/octet-stream`.
     """
-    media_type = TYPES.get(source.suffix.lower()) or mimetypes.guess_type(source.name)[0]
+    media_type = TYPES.get(source.suffix.lower()) or mimetypes.guess_file_type(source.name)[0]
     return HeaderFields(
         "Binary", source.name[:RESOURCE_ID_CHARS_MAX], media_type or "application/octet-stream"
     )

@@ -475,3 +475,8 @@ async def test_an_envelope_fetched_in_rpc_pieces_equals_the_stored_one(
         asked.transaction, 0, signature, done.record, len(whole) + 1, 9
     )
     assert beyond.data == b""
+
+
+@pytest.mark.parametrize("name", ["letter.pdf", "CT: head #2.pdf", "result?.pdf"])
+def test_a_file_name_is_not_read_as_a_url(name):
+    assert files.header_of(Path(name)) == files.HeaderFields("Binary", name, "application/pdf")
