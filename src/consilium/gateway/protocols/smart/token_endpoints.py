@@ -30,8 +30,11 @@ class Introspection(IntrospectionEndpoint):
         return None if stored_token is None else AuthlibToken(stored_token)
 
     def check_permission(self, token: AuthlibToken, client: AuthlibClient, request: Request) -> bool:
-        """Allow a client to introspect its own tokens, or any token if it is registered for that."""
-        return client.client.checks or token.check_client(client)
+        """Allow a client to introspect its own tokens, or any access token if it is registered for that.
+
+        A resource server would take another client's active refresh token for an access token.
+        """
+        return token.check_client(client) or (client.client.checks and token.token.kind == ACCESS)
 
     def introspect_token(self, token: AuthlibToken) -> dict[str, Any]:
         stored_token, grant = token.token, token.token.grant

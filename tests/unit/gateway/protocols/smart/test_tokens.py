@@ -261,9 +261,11 @@ async def test_a_token_type_hint_does_not_change_an_introspection(north, service
     _, expected = await north.post("introspect", token=token, client_id="app")
     assert expected.keys() >= {"exp", "scope"}
     for hint in ("access_token", "refresh_token"):
-        for credentials in ({"client_id": "app"}, north.assertion("proxy")):
-            _, answer = await north.post("introspect", token=token, token_type_hint=hint, **credentials)
-            assert answer == expected
+        _, answer = await north.post("introspect", token=token, token_type_hint=hint, client_id="app")
+        assert answer == expected
+        proxy = north.assertion("proxy")
+        _, answer = await north.post("introspect", token=token, token_type_hint=hint, **proxy)
+        assert answer == (expected if kind == "access_token" else {"active": False})
 
 
 async def test_a_client_cannot_revoke_another_clients_tokens(north, service) -> None:
