@@ -45,9 +45,8 @@ def read(
     """Read and validate all files. The parsed data is available until the block ends."""
     reader = Reader(patient_aliases, SenderProfiles.of(config), is_preview=is_preview, workers=workers)
     try:
-        files = list(files_in(paths))
-        with progress(report, "checking", "files", len(files)) as advance:
-            input_files = reader.read(files, lambda path: advance(1))
+        with progress(report, "checking", "files", sum(1 for _ in files_in(paths))) as advance:
+            input_files = reader.read(paths, lambda path: advance(1))
         yield input_files
     finally:
         reader.close()

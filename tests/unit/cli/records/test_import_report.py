@@ -117,3 +117,12 @@ def test_a_file_with_two_patients_is_rejected_if_one_patient_is_specified(
     with pytest.raises(Refused) as refused:
         accept(path, is_named=True)
     assert refused.value.code == "bundle.several_patients"
+
+
+def test_a_link_to_a_folder_elsewhere_is_reported_and_not_imported(accept: Accept, tmp_path: Path) -> None:
+    own_file = _saved(tmp_path / "export/a.json", generate_bundle(1))
+    _saved(tmp_path / "elsewhere/b.json", generate_bundle(2))
+    (tmp_path / "export/ward").symlink_to(tmp_path / "elsewhere")
+    with pytest.raises(Refused, match="ward"):
+        accept(tmp_path / "export")
+    assert [part.path for part in accept(tmp_path / "export", partial=True)] == [own_file]
