@@ -250,7 +250,8 @@ def paths_in(folder: Path, pattern: str) -> list[Path]:
 def files_below(folder: Path, *, skips_hidden: bool = False) -> Iterator[Path]:
     """Yield a folder's files by name, and then those of its subfolders, apart from `NAMES_OF_DISKS`.
 
-    A link to a folder elsewhere is not followed. It is yielded like a file, so that the caller can report it.
+    A link to a folder is not followed. If its target is elsewhere or is skipped, the link is yielded like a file, so
+    that the caller can report it.
 
     Raises:
         OSError: If a folder cannot be listed, which `os.walk` and `Path.rglob` would skip.
@@ -262,11 +263,17 @@ def files_below(folder: Path, *, skips_hidden: bool = False) -> Iterator[Path]:
     def wanted(names: list[str]) -> list[str]:
         return sorted(name for name in names if not (skips_hidden and name.startswith(".")))
 
+    def is_visited(target: Path) -> bool:
+        if not target.is_relative_to(root):
+            return False
+        names = list(target.relative_to(root).parts)
+        return len(wanted(names)) == len(names) and NAMES_OF_DISKS.isdisjoint(names)
+
     root = folder.resolve()
     for parent, subfolder_names, names in folder.walk(on_error=fail):
         subfolder_names[:] = [name for name in wanted(subfolder_names) if name not in NAMES_OF_DISKS]
         for path in (parent / name for name in wanted(names)):
-            if not (os.path.isdir(path) and path.resolve().is_relative_to(root)):
+            if not (os.path.isdir(path) and is_visited(path.resolve())):
                 yield path
 
 

@@ -204,3 +204,10 @@ def test_the_files_below_a_folder_include_links_to_other_folders(tmp_path):
     expected_paths = [folder / name for name in ("more", "z", "2026/a")]
     assert list(files.files_below(folder, skips_hidden=True)) == expected_paths
     assert set(files.files_below(folder)) == {*expected_paths, folder / ".hidden/b"}
+
+
+@pytest.mark.parametrize("target", [".store", ".store/2026", "lost+found"])
+def test_the_files_below_a_folder_include_a_link_to_a_skipped_subfolder(tmp_path, target):
+    (tmp_path / target).mkdir(parents=True)
+    (tmp_path / "ward").symlink_to(target)
+    assert list(files.files_below(tmp_path, skips_hidden=True)) == [tmp_path / "ward"]
