@@ -61,3 +61,14 @@ def test_entries_without_ids_can_be_joined_by_their_uuids(run, tmp_path):
     columns = [{"name": "key", "path": "getResourceKey()"}, {"name": "id", "path": "id"}]
     (tmp_path / "view.json").write_text(json.dumps({"resource": "Patient", "select": [{"column": columns}]}))
     assert json.loads(run("a.json", "--json").stdout) == [{"key": "1", "id": None}]
+
+
+def test_a_link_to_a_folder_elsewhere_is_reported_and_no_row_is_printed(run, tmp_path):
+    for name in ("data", "elsewhere"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "a.json").write_text(BUNDLE)
+    (tmp_path / "data/ward").symlink_to(tmp_path / "elsewhere")
+    done = run("data")
+    assert (done.exit_code, done.stdout) == (2, "")
+    assert "data/ward" in done.stderr
+    assert run("data/ward").exit_code == 0

@@ -26,11 +26,16 @@ def files_in(path: Path) -> list[Path]:
     """Return a file itself, or the FHIR files below a folder in the order of their names."""
     if not is_dir(path):
         return [path]
-    fhir_files = sorted(
+    child_paths = sorted(files_below(path))
+    if link := next(filter(is_dir, child_paths), None):
+        raise _BAD_INPUT(
+            f"{link} is a link to a folder, which a view does not follow; name the folders separately"
+        )
+    fhir_files = [
         child_path
-        for child_path in files_below(path)
+        for child_path in child_paths
         if is_file(child_path) and _name(child_path).endswith(SUFFIXES)
-    )
+    ]
     if not fhir_files:
         raise _BAD_INPUT(f"{path} contains no file that ends in {', '.join(SUFFIXES)}")
     return fhir_files
