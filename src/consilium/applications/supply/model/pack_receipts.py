@@ -75,8 +75,9 @@ def read(files: Sequence[Path]) -> list[PackReceipt]:
     """Read the receipts from files and folders. Raises Refused `supply.no_note`, `cli.unreadable`, `cli.bad_value`."""
     receipts: dict[PackReceipt, None] = {}
     for path in files:
+        # A link to a folder stays in the list, so that `read_given` reports it and no receipt goes unchecked.
         file_paths = (
-            sorted(file_path for file_path in files_below(path) if is_file(file_path))
+            sorted(file_path for file_path in files_below(path) if is_file(file_path) or is_dir(file_path))
             if is_dir(path)
             else [path]
         )

@@ -84,6 +84,17 @@ def test_verify_checks_one_code_or_a_series_of_codes() -> None:
     assert [one["may_be_handed_out"] for one in both] == [False, False, True]
 
 
+def test_a_recall_check_does_not_skip_the_receipts_in_a_linked_folder() -> None:
+    (note,) = Institution(1).run(app, "sell", code(1001), *LINDEN)["notes"]
+    for name in ("drawer", "archive"):
+        Path(name).mkdir()
+        Path(name, "receipt.txt").write_text(note)
+    Path("drawer/earlier").symlink_to("../archive")
+    error = Institution(1).run(app, "mine", "drawer", status=2)["error"]
+    assert error["code"] == "cli.unreadable"
+    assert "drawer/earlier" in str(error)
+
+
 def test_a_patient_finds_a_recall_with_the_pack_receipt() -> None:
     done = Institution(1).run(app, "sell", code(1001), *LINDEN)
     (note,) = done["notes"]
