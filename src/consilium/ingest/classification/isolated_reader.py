@@ -131,21 +131,12 @@ def _dictionaries(reader: PdfReader) -> Iterator[DictionaryObject]:
             unvisited += pdf_object
 
 
-def _may_lose_text(warning: logging.LogRecord) -> bool:
-    """Return False for pypdf's advice to install fontTools, if the TrueType font names its characters without it."""
-    font: Any = warning.args.get("font_dictionary") if isinstance(warning.args, dict) else None
-    if font is None or "fontTools is required" not in warning.msg or font.get("/Subtype") != "/TrueType":
-        return True
-    return not ("/ToUnicode" in font or ("/Encoding" in font and isinstance(font["/Encoding"], str)))
-
-
 def main() -> None:
     """Read the file under the resource limits. Any failure ends the process with a status other than 0."""
     limit_resources()
     # pypdf skips a stream or a font that it cannot decode, and only logs a warning.
     warnings = BufferingHandler(_WARNINGS_MAX)
     warnings.flush = lambda: None  # type: ignore[method-assign]
-    warnings.addFilter(_may_lose_text)
     for name in ("pypdf._page", "pypdf._text_extraction", "pypdf._cmap", "pypdf.filters"):
         logging.getLogger(name).addHandler(warnings)
     text, unread_part, image_hashes = read_pdf(sys.stdin.buffer.read())

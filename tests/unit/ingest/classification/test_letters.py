@@ -6,12 +6,16 @@ import base64
 import hashlib
 import io
 import json
-import os
 import textwrap
 import zlib
+from importlib.metadata import requires
 
 import pytest
-from pypdf import PdfWriter, __version__ as pypdf_version
+from fontTools.agl import UV2AGL
+from fontTools.fontBuilder import FontBuilder
+from fontTools.pens.t2CharStringPen import T2CharStringPen
+from fontTools.pens.ttGlyphPen import TTGlyphPen
+from pypdf import PdfWriter
 from pypdf.generic import DecodedStreamObject, DictionaryObject, NameObject, NumberObject
 
 from consilium.client.crypto.part_tags import ORIGINAL_TITLE
@@ -115,49 +119,49 @@ def test_the_text_of_a_form_in_a_pdf_file_is_read(text, expected):
     assert categories(letter(pdf_with_form(text), "application/pdf")) == expected
 
 
-def pdf_with_truetype_font(text, font_key=None):
-    """Return a letter in an embedded TrueType font with the symbolic flag. `font_key` adds a map to its characters."""
-    writer, content = PdfWriter(clone_from=io.BytesIO(pdf(text))), io.BytesIO()
-    font, font_file, unicode_map = (
-        writer.pages[0]["/Resources"]["/Font"]["/F1"],
-        DecodedStreamObject(),
-        DecodedStreamObject(),
-    )
-    font_file.set_data(b"\0\1\0\0")
-    unicode_map.set_data(b"1 beginbfrange\n<20> <7e> <0020>\nendbfrange")
-    font[NameObject("/Subtype")], font[NameObject("/BaseFont")] = (
-        NameObject("/TrueType"),
-        NameObject("/AAAAAA+Sans"),
-    )
-    font[NameObject("/FontDescriptor")] = DictionaryObject(
-        {NameObject("/Flags"): NumberObject(4), NameObject("/FontFile2"): writer._add_object(font_file)}
-    )
-    character_maps = {
-        "/ToUnicode": writer._add_object(unicode_map),
-        "/Encoding": NameObject("/WinAnsiEncoding"),
-    }
-    if font_key:
-        font[NameObject(font_key)] = character_maps[font_key]
-    writer.write(content)
+def font_program(is_truetype):
+    """Return a TrueType or CFF font that has an empty glyph for each printable ASCII character."""
+    builder, names = FontBuilder(1_000, isTTF=is_truetype), {code: UV2AGL[code] for code in range(32, 127)}
+    glyph_names = [".notdef", *names.values()]
+    builder.setupGlyphOrder(glyph_names)
+    builder.setupCharacterMap(names)
+    if not is_truetype:
+        builder.setupCFF(
+            "Sans", {}, {name: T2CharStringPen(500, None).getCharString() for name in glyph_names}, {}
+        )
+        return builder.font["CFF "].compile(builder.font)
+    builder.setupGlyf({name: TTGlyphPen(None).glyph() for name in glyph_names})
+    builder.setupHorizontalMetrics(dict.fromkeys(glyph_names, (500, 0)))
+    builder.setupHorizontalHeader()
+    builder.setupPost()
+    builder.save(content := io.BytesIO())
     return content.getvalue()
 
 
-@pytest.fixture
-def without_fonttools(tmp_path, monkeypatch):
-    """Hide fontTools from the reader's process, because only the development environment has it."""
-    (tmp_path / "fontTools.py").write_text("raise ImportError")
-    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+def pdf_with_embedded_font(text, subtype):
+    writer, font_file = PdfWriter(clone_from=io.BytesIO(pdf(text))), DecodedStreamObject()
+    font_file.set_data(font_program(subtype == "/TrueType"))
+    if subtype == "/Type1":
+        font_file[NameObject("/Subtype")] = NameObject("/Type1C")
+    file_key = NameObject("/FontFile2" if subtype == "/TrueType" else "/FontFile3")
+    descriptor = {NameObject("/Flags"): NumberObject(4), file_key: writer._add_object(font_file)}
+    font = writer.pages[0]["/Resources"]["/Font"]["/F1"]
+    font[NameObject("/Subtype")] = NameObject(subtype)
+    font[NameObject("/BaseFont")] = NameObject("/AAAAAA+Sans")
+    font[NameObject("/FontDescriptor")] = DictionaryObject(descriptor)
+    writer.write(content := io.BytesIO())
+    return content.getvalue()
 
 
-@pytest.mark.parametrize("font_key", ["/ToUnicode", "/Encoding"])
+@pytest.mark.parametrize("subtype", ["/TrueType", "/Type1"])
 @pytest.mark.parametrize(("text", "expected"), [(ORDINARY, GENERAL), (SENSITIVE, ("hiv",))])
-def test_an_embedded_truetype_font_needs_no_fonttools(without_fonttools, font_key, text, expected):
-    assert categories(letter(pdf_with_truetype_font(text, font_key), "application/pdf")) == expected
+def test_a_letter_in_an_embedded_font_is_read(subtype, text, expected):
+    assert categories(letter(pdf_with_embedded_font(text, subtype), "application/pdf")) == expected
 
 
-@pytest.mark.skipif(pypdf_version.startswith("7.4."), reason="This version assumes the standard encoding.")
-def test_an_embedded_font_with_unknown_characters_is_unread(without_fonttools):
-    assert categories(letter(pdf_with_truetype_font(ORDINARY), "application/pdf")) == RESTRICTED
+def test_every_installation_can_read_embedded_fonts():
+    """The development environment has fontTools anyway, so the previous test cannot show this."""
+    assert any(line.startswith("fonttools") and "extra" not in line for line in requires("consilium"))
 
 
 UNREAD = {
