@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import math
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -313,6 +314,8 @@ def test_a_vault_opens_while_its_store_is_unreachable() -> None:
 @pytest.mark.parametrize("fault", ["silent", "dribbles"])
 def test_calls_to_an_unresponsive_store_time_out(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(object_client, "WATCH_AWAY_S", 0.05)
+    # Probe only after a failure. The probe at the start could arrive late, and wait for the long timeout.
+    monkeypatch.setattr(object_client, "WATCH_S", math.inf)
     with world() as at:
         at.vault.put_many([(digest_of(SMALL), SMALL)])
         monkeypatch.setattr(object_client, "SILENCE_MAX_S", 0.5)
