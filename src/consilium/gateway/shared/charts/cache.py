@@ -188,6 +188,8 @@ class OpenCharts:
     async def _shared_read(
         self, requester: FhirRequester, patient: bytes, key: _Key, *, permitted_only: bool = False
     ) -> ReadChart:
+        if key in self._outdated_keys:  # The running read can miss a change that preceded this request.
+            await asyncio.wait([self._open_tasks[key]])
         needs = (requester.searched_types, requester.accepts_excerpt, requester.accepts_incomplete)
         while self._partial_opens.get(key, needs) != needs:
             await asyncio.wait([self._open_tasks[key]])

@@ -452,3 +452,27 @@ async def test_a_grantors_eviction_reaches_the_data_that_has_outlived_its_chart(
     assert contents.until_ms
     charts.close_of(grantor)
     assert not contents.until_ms
+
+
+async def test_a_request_does_not_join_a_read_that_began_before_a_known_record(care, monkeypatch):
+    await record(care, care.petra)
+    await permit(care, care.petra)
+    charts, requester = charts_of(care), FhirRequester(care.south)
+    read, has_read, may_finish = charts._reader.read, asyncio.Event(), asyncio.Event()
+
+    async def slow_read(*arguments, **options):
+        read_chart = await read(*arguments, **options)
+        has_read.set()
+        await may_finish.wait()
+        return read_chart
+
+    monkeypatch.setattr(charts._reader, "read", slow_read)
+    early_request = asyncio.create_task(charts.open(requester, care.petra.identity))
+    await has_read.wait()
+    await record(care, care.petra, "Observation")
+    await care.catch_up()
+    charts.mark_outdated(care.petra.identity)
+    asyncio.get_running_loop().call_later(0.01, may_finish.set)
+    late_chart = await charts.open(requester, care.petra.identity)
+    assert [entry.type for entry in late_chart] == ["Patient", "Condition", "Observation"]
+    assert [entry.type for entry in await early_request] == ["Patient", "Condition"]
