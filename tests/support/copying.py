@@ -64,6 +64,8 @@ def _unpack_release(commit: str, folder: Path) -> None:
         pytest.skip(f"this checkout has no history back to {commit}: {known.stderr.decode()[:200]}")
     with tarfile.open(fileobj=io.BytesIO(known.stdout)) as archive:
         archive.extractall(folder, filter="tar")
+    if commit == RELEASED:  # Its LevelDB binding has no wheel for this Python, and it knows no fork.
+        (folder / "src/plyvel.py").write_text("from plyvel_next import *\n")
 
 
 def program_with(folder: Path, name: str, *, source: str = "recovery", version: int = 1) -> Path:
