@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from consilium.appkit.deaths import has_died_in_call
 from consilium.appkit.patient_calls import PatientCall, PatientRequest
 from consilium.contracts.people import representation
-from consilium.database import DatabaseTransaction, addressed_letters, referrals
+from consilium.database import DatabaseTransaction, addressed_letters, people, recorded_deaths, referrals
 from consilium.formats.fhir.referrals import progress_of
 
-SCHEMAS: Final = (referrals.SCHEMA, addressed_letters.SCHEMA)
+SCHEMAS: Final = (referrals.SCHEMA, addressed_letters.SCHEMA, people.SCHEMA, recorded_deaths.SCHEMA)
 LISTED_REFERRALS_MAX: Final = 50
 
 
@@ -51,6 +52,7 @@ def _letters(transaction: DatabaseTransaction, request: PatientRequest) -> list[
         if request.signer == request.patient
         else []
     )
+    has_died = bool(letters) and has_died_in_call(transaction, request)
     return [
         addressed_letters.describe(transaction, letter)
         | {"releases": [consent_id.hex() for consent_id in letter.releases]}
@@ -59,7 +61,7 @@ def _letters(transaction: DatabaseTransaction, request: PatientRequest) -> list[
             for name in ("compartments", "names", "consent_ids")
         }
         for letter in letters
-        if letter.needs_remedy
+        if letter.is_listed(has_died=has_died)
     ][:LISTED_REFERRALS_MAX]
 
 

@@ -121,6 +121,10 @@ class AddressedLetter(msgspec.Struct, frozen=True):
         """Whether the letter is withheld, or has been released or copied because it was."""
         return self.state in ("withheld", "blocked", "released", "copied") or bool(self.releases)
 
+    def is_listed(self, *, has_died: bool) -> bool:
+        """Return whether the desk and the portal list the letter. No event updates its state at a death."""
+        return bool(self.releases) if has_died else self.needs_remedy
+
 
 def id_of(transaction: DatabaseTransaction, letter: AddressedLetter) -> bytes:
     """Return a row's id. It is the same at every gateway, and after a restore."""

@@ -16,6 +16,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from aiohttp import web
 
+from consilium.appkit import deaths
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import NAMES
 from consilium.database import addressed_letters
@@ -163,9 +164,11 @@ class LetterRoutes:
                     for letter in addressed_letters.of_patient(transaction, account)
                 ]
             letters.sort(key=lambda letter: -letter.sent_ms)
-            return [letter for letter in letters if letter.needs_remedy][:LISTED_LETTERS_MAX]
+            return [letter for letter in letters if letter.needs_remedy]
 
         letters = await self._database.query(load)
+        has_died = bool(letters) and await deaths.has_died(self._session, self._database, accounts)
+        letters = [letter for letter in letters if letter.is_listed(has_died=has_died)][:LISTED_LETTERS_MAX]
         owners = {letter.patient for letter in letters}
         managed_accounts = {account for account in owners if await self._permits.wallet(account)}
         views = await self._database.query(self._describe, letters)
