@@ -192,6 +192,8 @@ def _uv(python: Path, locks: Sequence[Path], requirements: Sequence[str]) -> boo
     command = [python.with_name(INSTALLER), "pip", "install", "--python", python, "--no-compile-bytecode"]
     # Behave like pip: consider all indexes. The hashes still pin the files.
     command += ["--require-hashes", "--index-strategy", "unsafe-best-match", *requirements]
+    if "CONSILIUM_LOCK" in os.environ:  # Such a lock may override a tool's range, see `version_ranges`.
+        command.append("--no-deps")
     if not sys.stderr.isatty():
         command.append("--quiet")
     return subprocess.run(command, env=settings_of_uv(python), check=False).returncode == 0

@@ -17,6 +17,8 @@ from scripts.tooling.environment.environment_build import settings_of_uv
 
 RESOLUTIONS: Final = {"newest": "highest", "lowest": "lowest-direct"}
 RESOLUTION_TIMEOUT_S: Final = 600
+CAPPED_BY_TOOLS: Final = ("python-dateutil",)
+"""Packages of which a development tool (fhirpathpy) allows only older versions than users get. Users' versions win."""
 
 
 def write_lock(end_of_range: str, lock: Path) -> None:
@@ -24,8 +26,13 @@ def write_lock(end_of_range: str, lock: Path) -> None:
     with tempfile.TemporaryDirectory() as folder:
         product_versions = Path(folder, "product.txt")
         _compile(product_versions, "--resolution", RESOLUTIONS[end_of_range])
+        pins, overrides = product_versions.read_text("utf-8").splitlines(), Path(folder, "overrides.txt")
+        overrides.write_text(
+            "\n".join(pin for pin in pins if pin.partition("==")[0] in CAPPED_BY_TOOLS), "utf-8"
+        )
+        versions = ("--constraint", str(product_versions), "--override", str(overrides))
         shutil.copy(ROOT / "requirements" / "dev.lock", lock)  # uv prefers the versions in its output file.
-        _compile(lock, "--group", "dev", "--constraint", str(product_versions), "--generate-hashes")
+        _compile(lock, "--group", "dev", *versions, "--generate-hashes")
 
 
 def _compile(output: Path, *options: str) -> None:
