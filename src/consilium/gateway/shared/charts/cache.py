@@ -61,6 +61,12 @@ class _CachedChart:
     """Whether `opened` returns the chart. It does not if only a subscription or a hidden id has opened the chart."""
     resource_ids: Sequence[str] = ()
     """The chart's keys in the cache's index of resources."""
+    has_tried_reload: bool = False
+    """Whether a reload has begun since the news, so that the portal need not be told again."""
+
+    def note_news(self) -> None:
+        """Make the next request update the chart."""
+        self.is_behind, self.has_news, self.has_tried_reload = True, True, False
 
 
 class EvictionListener(Protocol):
@@ -176,7 +182,8 @@ class OpenCharts:
         if (open_task := self._open_tasks.get(key)) is not None:
             await asyncio.wait([open_task])  # It may have begun before the change that the caller knows of.
         if (cached_chart := self._get_cached(key)) is not None:
-            cached_chart.read, cached_chart.has_news = replace(cached_chart.read, denied=frozenset()), False
+            cached_chart.read = replace(cached_chart.read, denied=frozenset())
+            cached_chart.has_tried_reload = True
         return await self._shared_read(requester, patient, key, permitted_only=permitted_only)
 
     async def _admit(self, requester: FhirRequester, patient: bytes) -> None:
@@ -467,7 +474,8 @@ class OpenCharts:
         """Keep only the institution's own records, because revocations can no longer be detected."""
         self._computations.close_all()
         for key, cached_chart in list(self._charts_by_key.items()):
-            cached_chart.has_news |= cached_chart.is_behind  # It may also lack own records.
+            if cached_chart.is_behind:  # It may also lack own records.
+                cached_chart.note_news()
             own_chart = cached_chart.read.without_others()
             if own_chart is None:
                 self._evict(key)
@@ -481,7 +489,7 @@ class OpenCharts:
         self._outdated_keys.update(key for key in self._open_tasks if ledger_id in (key[1], key[0][0]))
         for key, cached_chart in self._charts_by_key.items():
             if ledger_id in (key[1], cached_chart.reader):
-                cached_chart.is_behind = cached_chart.has_news = True
+                cached_chart.note_news()
 
     def details(self, requester: FhirRequester, patient: bytes) -> ReadChart | None:
         """Return the requester's cached chart with its scope and source records, or None."""
@@ -489,9 +497,9 @@ class OpenCharts:
         return None if cached_chart is None else cached_chart.read
 
     def has_news(self, requester: FhirRequester, patient: bytes) -> bool:
-        """Return whether an event has announced changes to the requester's cached chart."""
+        """Return whether an event has announced changes to the requester's cached chart since its last reload."""
         cached_chart = self._charts_by_key.get((requester.cache_key, patient))
-        return cached_chart is not None and cached_chart.has_news
+        return cached_chart is not None and cached_chart.has_news and not cached_chart.has_tried_reload
 
     def is_behind(self, requester: FhirRequester, patient: bytes) -> bool:
         """Return whether the requester's cached chart is absent or may lack records."""

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -28,6 +29,7 @@ from consilium.gateway.shared.files.reading import ContentReader
 from consilium.ingest.payloads import FHIR_JSON
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, code_of, later, network, staff
+from tests.unit.gateway.protocols.writes.desk import read_as_author
 from tests.unit.gateway.shared.charts.cache_fixtures import charts_of, fail_second_release, permit, record
 
 MINUTE_MS = 60_000
@@ -476,3 +478,18 @@ async def test_a_request_does_not_join_a_read_that_began_before_a_known_record(c
     late_chart = await charts.open(requester, care.petra.identity)
     assert [entry.type for entry in late_chart] == ["Patient", "Condition", "Observation"]
     assert [entry.type for entry in await early_request] == ["Patient", "Condition"]
+
+
+async def test_a_failed_reload_in_an_outage_does_not_forget_an_own_record(care, monkeypatch):
+    monkeypatch.setattr(chart_records, "_read_own", read_as_author)
+    await record(care, care.petra)
+    charts, requester, patient = charts_of(care), FhirRequester(care.north), care.petra.identity
+    await charts.open(requester, patient)
+    await record(care, care.petra, "Observation")
+    await care.catch_up()
+    charts.mark_outdated(patient)
+    charts.is_receiving_events = False
+    with patch.object(charts._reader, "read", side_effect=Refused("rpc.unreachable")):
+        assert (await charts.reload(requester, patient, permitted_only=False)).chart.is_incomplete
+    assert not charts.has_news(requester, patient), "the portal must not repeat the reload"
+    assert "Observation" in [entry.type for entry in await charts.open(requester, patient)]
