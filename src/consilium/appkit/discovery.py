@@ -18,7 +18,7 @@ from typing import Any, Final
 import consilium
 from consilium.appkit.manifest import Application
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import is_dir, is_file
+from consilium.runtime.path_checks import is_dir, is_file
 from consilium.runtime.transient_errors import Nature, declare_natures
 
 ENTRY_POINT_GROUP: Final = "consilium.applications"

@@ -17,7 +17,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from consilium.appkit.cli.commands import group
-from consilium.runtime.files import is_file
+from consilium.runtime.path_checks import is_file
 
 FILE: Final = Path(__file__).with_name("help_index.json")
 HELP: Final = ("-h", "--help")

@@ -7,7 +7,6 @@ using mode 0660 for a volume and 0440 for a Secret.
 
 from __future__ import annotations
 
-import errno
 import fcntl
 import fnmatch
 import grp
@@ -25,6 +24,7 @@ from consilium.ledger.crypto import SEED_BYTES, SigningKey
 from consilium.ledger.errors import Refused
 from consilium.runtime import disk_errors
 from consilium.runtime.encodings import as_utf8
+from consilium.runtime.path_checks import exists as exists, is_dir as is_dir, is_file as is_file
 
 SECRET_FILE_BYTES_MAX: Final = 4_096
 ENCRYPTED_KEY_MARK: Final = "encrypted-1"
@@ -201,32 +201,6 @@ def _create(path: Path, raw: bytes, mode: int) -> None:
         file.write(raw)
         file.flush()
         os.fsync(file.fileno())
-
-
-def exists(path: Path) -> bool:
-    """Return whether a path exists. Raises OSError if that is unknown, where `Path.exists` would return False."""
-    return _mode(path) is not None
-
-
-def is_file(path: Path) -> bool:
-    """Return whether a path is a regular file. Raises OSError if that is unknown."""
-    return stat.S_ISREG(_mode(path) or 0)
-
-
-def is_dir(path: Path) -> bool:
-    """Return whether a path is a folder. Raises OSError if that is unknown."""
-    return stat.S_ISDIR(_mode(path) or 0)
-
-
-def _mode(path: Path) -> int | None:
-    try:
-        return path.stat().st_mode
-    except OSError as error:
-        if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
-            raise
-        return None
-    except ValueError:  # No file has a name with a null character.
-        return None
 
 
 def names_in(folder: Path) -> list[str]:

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from consilium.runtime.files import is_dir
+from consilium.runtime.path_checks import is_dir
 
 DESCRIPTORS_FOLDER: Final = "/proc/self/fd"
 _MFD_CLOEXEC: Final = 1
