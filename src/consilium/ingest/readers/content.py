@@ -204,18 +204,20 @@ def _copy_bounded(reader: IO[bytes] | gzip.GzipFile, unpacked_file: IO[bytes], a
             if size > FILE_BYTES_MAX:
                 raise Refused("bundle.oversized", f"the archive unpacks to more than {FILE_BYTES_MAX} bytes")
             unpacked_file.write(chunk)
-    except (EOFError, zlib.error, zipfile.BadZipFile, gzip.BadGzipFile, *_optional_codec_errors()) as error:
+    except _damage_errors() as error:
         raise Refused("bundle.unreadable", f"the {archive_format} archive is damaged: {error}") from None
     except OSError as error:
         raise Refused("bundle.unreadable", f"while unpacking: {error.strerror or error}") from None
     return size
 
 
-def _optional_codec_errors() -> Iterator[type[Exception]]:
-    """Yield the errors of the compression methods that a build of Python may lack."""
+def _damage_errors() -> tuple[type[Exception], ...]:
+    """Return the errors for damaged data, including those of the methods that a build of Python may lack."""
+    errors: list[type[Exception]] = [EOFError, zlib.error, zipfile.BadZipFile, gzip.BadGzipFile]
     for module, name in (("lzma", "LZMAError"), ("compression.zstd", "ZstdError")):
         with suppress(ImportError):
-            yield getattr(import_module(module), name)
+            errors.append(getattr(import_module(module), name))
+    return tuple(errors)
 
 
 def _spool() -> IO[bytes]:
