@@ -170,7 +170,7 @@ class FaultToleranceWatch:
         return self._recent_tips[0] - last_height >= MISSED_BLOCKS
 
     def _excuse_fetched_blocks(self) -> None:
-        """Count anew for a validator that has fetched the blocks that it missed, but only once between its votes.
+        """Restart the count for a validator that has fetched the blocks that it missed, once between two votes.
 
         A validator that starts late cannot vote for those blocks, and an idle chain may offer it no other for a while.
         """
