@@ -93,7 +93,9 @@ async def check_trend(world, patient):
         values = [int(value) for trend in reply.accepted().json["trends"] for value in trend["values"]]
         if values:
             world.model.disclosures.append(Disclosure(NURSE, patient, world.model.now_ms(), reply.route))
-        if any(readings[value].patient != patient for value in values):
+        merged_accounts = world.model.merged_with(patient, CLINIC)
+        owners = {patient, *(name for name in merged_accounts if may_see(world, name) is not False)}
+        if any(readings[value].patient not in owners for value in values):
             raise Violation(ONLY_ALLOWED, f"{patient}'s trend {values} has a reading that is not theirs")
         for value, reading in readings.items():
             if (
