@@ -18,6 +18,7 @@ from consilium.testkit.simulation.actions import blocks, consents, inputs
 from consilium.testkit.simulation.actions.inputs import HL7_TIME, employing_hospitals, senders_time
 from consilium.testkit.simulation.callers import HttpRefusal
 from consilium.testkit.simulation.declarations import REACHES_A_PERSON, Action, invariant, pick, require
+from consilium.testkit.simulation.facts import note_read
 from consilium.testkit.simulation.inboxes import View, working_clinicians
 from consilium.testkit.simulation.model import Fact
 from consilium.testkit.simulation.world import World
@@ -153,6 +154,8 @@ class Acknowledge(Action, frozen=True):
             )
         )
         note_acknowledgement(world, view)
+        for value in _values_in(world, view):  # An overlapping block hides the item.
+            note_read((world.state(Results)[value].patient, self.clinician))
         path = f"/staff/inbox/{view['id']}/acknowledgement"
         if (
             reply := await world.http(self.clinician).post(path, {"version": view["version"]})

@@ -25,6 +25,7 @@ from consilium.testkit.simulation.actions.inputs import (
 )
 from consilium.testkit.simulation.actions.people import DAY_MS, hospitals
 from consilium.testkit.simulation.declarations import Action, Violation, invariant, pick, require
+from consilium.testkit.simulation.facts import note_read
 from consilium.testkit.simulation.inboxes import NOTIFIED_ONCE, Inboxes, Notice, working_clinicians
 from consilium.testkit.simulation.markers import new_marker
 from consilium.testkit.simulation.model import GENERAL, Fact, Item, all_of
@@ -311,6 +312,7 @@ class Acknowledge(Action, frozen=True):
         critical.note_acknowledgement(world, view)
         for notice in inboxes.notices_in(world, view):
             notice.closed_hospitals.add(caller.institution.name)
+            note_read((notice.item.patient, self.clinician))  # An overlapping block hides the item.
         reply = await caller.post(f"/staff/inbox/{view['id']}/acknowledgement", {"version": view["version"]})
         if reply.status != HTTPStatus.CONFLICT:
             reply.accepted()
