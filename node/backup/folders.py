@@ -89,7 +89,7 @@ def save_files(writer: PackWriter, config: Config, owners: Owners, baseline: Bas
     paths_by_name |= {
         Path(EXTERNAL_FOLDER, key): path
         for key, path in external_files(config).items()
-        if files.exists(path) and files.is_file(path)
+        if files.is_file(path)
     }
     earlier_statuses, baseline.files = baseline.files, {}
 
@@ -164,7 +164,7 @@ def _walk(folder: Path, visited_folders: set[Path], excluded_paths: set[Path]) -
     """Yield the regular files below a folder. It follows symbolic links, and enters each folder once."""
     for name in sorted(files.names_in(folder)):
         path = folder / name
-        if path in excluded_paths or name in files.NAMES_OF_DISKS or not files.exists(path):
+        if path in excluded_paths or name in files.NAMES_OF_DISKS:
             continue
         if files.is_dir(path):
             if path.resolve() not in visited_folders:

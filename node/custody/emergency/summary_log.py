@@ -23,7 +23,6 @@ from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.node.stores import signed_chain
 from consilium.runtime import files
-from consilium.runtime.files import paths_in
 
 LOGGED_BYTES_MAX: Final = 2_048
 OPENINGS_MAX: Final = 100_000
@@ -99,7 +98,7 @@ class SummaryLog:
             raise Refused("summary.bad_log", version_problem or f"entry {sequence}: {refusal.code}") from None
 
     def _load(self) -> None:
-        sequences = sorted(int(path.stem) for path in paths_in(self._folder, f"[0-9]*{SUFFIX}"))
+        sequences = sorted(int(path.stem) for path in files.paths_in(self._folder, f"[0-9]*{SUFFIX}"))
         first_sequence = sequences[0] if sequences else 1
         self._offset = first_sequence - 1
         previous_hash = FIRST if first_sequence == 1 else self.entry(first_sequence).entry.previous

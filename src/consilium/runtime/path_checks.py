@@ -1,4 +1,4 @@
-"""Check paths without hiding errors, which the methods of `Path` do since Python 3.14.
+"""Check paths, and raise the I/O errors that the methods of `Path` hide since Python 3.14.
 
 `runtime.files` offers these functions too. Code that the help loads imports them from here, without the cryptography.
 """
