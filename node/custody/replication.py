@@ -30,6 +30,7 @@ from consilium.contracts.records import (
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.ledger.transaction import VALIDITY_MAX_MS
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.custody.envelope_repair import QUEUED_MAX, EnvelopeRepair
 from consilium.node.custody.envelope_transfer import KINDS as KINDS, EnvelopeTransfer
@@ -75,6 +76,8 @@ Only a verification pass of the whole vault would find an envelope that the queu
 """
 CLOCKS_APART_MS_MAX: Final = 60_000
 """The assumed maximum difference between this node's clock and the validators'."""
+ANCHOR_LIFETIME_MS: Final = VALIDITY_MAX_MS + CLOCKS_APART_MS_MAX
+"""How long after an envelope's arrival the transaction that anchors it can stay valid, in block time."""
 
 _log = structlog.get_logger("consilium.replication")
 
@@ -182,6 +185,8 @@ class Replicator:
         """The lowest height that a quorum has announced since startup."""
         self._followed_position: Place | None = None
         """A copy of the index's position, which saves a thread switch if a block has no events."""
+        self._followed_time_ms = 0
+        """The time of a block up to which the index has every anchor."""
         self._collection_cursor = b""
         self._collection_began_ms: int | None = None
         self._suspects: deque[bytes] = deque(maxlen=SUSPECTS_MAX)
@@ -259,6 +264,7 @@ class Replicator:
             ):
                 pass
             self.repair.add(findings.missing)
+        self._followed_time_ms = tip.time_ms
         self._current = self._current or self._is_current(tip.height, tip.time_ms)
         if self._suspects:
             self.repair.add(await in_vault_thread(self._examine_suspects))
@@ -412,10 +418,14 @@ class Replicator:
         return self.verification.examine(lookup, suspect_records, reads_content=True).missing
 
     def _collect(self) -> None:
-        """Delete the unanchored envelopes that are older than the grace period."""
+        """Delete the unanchored envelopes that are older than the grace period, and whose anchors have expired.
+
+        Only block time expires a transaction. While the chain is halted or this node is behind, an anchor can
+        therefore still arrive, however late the clock is.
+        """
         page = self._vault.digests(self._collection_cursor, COLLECT_DIGESTS)
         self._collection_cursor = page[-1][0] if len(page) == COLLECT_DIGESTS else b""
-        cutoff_ms = self._clock_ms() - self._grace_ms
+        cutoff_ms = min(self._clock_ms(), self._followed_time_ms) - max(self._grace_ms, ANCHOR_LIFETIME_MS)
         anchored_digests = (
             self._index.between(page[0][0], page[-1][0], COLLECT_ANCHORS_MAX) if page else set()
         )

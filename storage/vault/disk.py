@@ -119,11 +119,10 @@ class Vault:
                     added_count, added_bytes = added_count + 1, added_bytes + len(envelope)
                     row = Row(len(envelope), now_ms, self._next_stream() if is_bulk else b"")
                     row = row if row.is_one_row else row._replace(stream=b"")
-                    writes.append((schema.ENVELOPE_SIZE + digest, row.encode()))
                 elif not row.is_one_row:
                     writes += row.without_pieces()
                     row = Row(len(envelope), now_ms, b"")
-                    writes.append((schema.ENVELOPE_SIZE + digest, row.encode()))
+                writes.append((schema.ENVELOPE_SIZE + digest, row._replace(came_ms=now_ms).encode()))
                 # Always overwrite, which repairs a damaged copy.
                 writes.append((row.key(digest), envelope))
             self._write(writes, added_count, added_bytes)

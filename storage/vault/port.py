@@ -153,7 +153,7 @@ class EnvelopeStore(Protocol):
         ...
 
     def came_ms(self, digest: bytes) -> int | None:
-        """Return when the envelope was stored, in Unix milliseconds, or None if it is absent."""
+        """Return when the envelope was last stored, in Unix milliseconds, or None if it is absent."""
         ...
 
     def totals(self) -> Totals:

@@ -334,15 +334,16 @@ class S3Vault:
             now_ms = self._clock_ms()
             writes: list[Write] = [(schema.RECEIVING + digest, None) for digest in sizes_by_digest]
             for digest, row in old_rows.items():
-                if row is not None and not is_rewrite and (deletion := self._on_disk.deletion(digest, row)):
-                    writes += [*deletion, (schema.ENVELOPE_SIZE + digest, row._replace(stream=b"").encode())]
+                if row is not None and not is_rewrite:
+                    writes += self._on_disk.deletion(digest, row)
             if upload_id is not None:
                 writes += [
                     (schema.RECEIVING + digest + upload_id.encode(), None) for digest in sizes_by_digest
                 ]
             writes += [
                 (schema.ENVELOPE_SIZE + digest, Row(size, now_ms, b"").encode())
-                for digest, size in new_sizes.items()
+                for digest, size in sizes_by_digest.items()
+                if not is_rewrite
             ]
             self._write(writes, len(new_sizes), sum(new_sizes.values()))
 

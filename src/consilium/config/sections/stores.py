@@ -30,7 +30,8 @@ class StorageSection(Section, frozen=True):
         int,
         Meta(
             ge=60,
-            description="How long an encrypted record is kept without an anchor on the chain before it is deleted.",
+            description="How long, in block time, an encrypted record is kept without an anchor on the chain. "
+            "A value below 660 counts as 660, because an anchor can take that long.",
         ),
     ] = 86_400
     write_buffer_bytes: Annotated[

@@ -10,6 +10,7 @@ import pytest
 from consilium.client.crypto.envelope import envelope_digest
 from consilium.ledger import codec
 from consilium.ledger.errors import PeerFault, Refused
+from consilium.ledger.transaction import VALIDITY_MAX_MS
 from consilium.node.custody import envelope_transfer, replication, verification
 from consilium.node.custody.peer_messages import EnvelopePiece, EnvelopeRequest
 from consilium.node.peers.messages import Kind
@@ -27,6 +28,8 @@ from tests.unit.node.custody.replication_fixtures import (
     rounds,
     sealed,
 )
+
+DAY_MS = 86_400_000
 
 
 @pytest.fixture
@@ -175,16 +178,56 @@ async def test_an_unanchored_envelope_is_deleted_after_the_grace_period(
     chain.anchor(1, sealed(1))
     await rounds(author)
     assert author.vault.has(loose)
-    author.now_ms += GRACE_MS + 1
+    chain.time_ms = author.now_ms = NOW_MS + replication.ANCHOR_LIFETIME_MS + 1
     await rounds(author)
     assert (author.vault.has(anchored), author.vault.has(loose)) == (True, False)
     assert author.vault.has(conditions)
     assert author.vault.has(letter)  # it goes with what names it, whatever form it has
     author.put(sealed(2))  # it was not erased: it may come again, with an anchor this time
     chain.anchor(2, sealed(2))
-    author.now_ms += GRACE_MS + 1
+    chain.time_ms = author.now_ms = NOW_MS + DAY_MS
     await rounds(author)
     assert author.vault.has(loose)
+
+
+@pytest.mark.parametrize(
+    ("clock_ms", "block_time_ms"),
+    [(DAY_MS, 0), (DAY_MS, GRACE_MS + 1), (VALIDITY_MAX_MS, VALIDITY_MAX_MS), (0, DAY_MS)],
+    ids=["halted", "behind", "short grace period", "slow clock"],
+)
+async def test_an_envelope_stays_while_its_anchor_can_still_be_committed(
+    chain: Chain, nodes: list[Node], clock_ms: int, block_time_ms: int
+) -> None:
+    author = nodes[1]
+    digest = author.put(sealed(1))
+    author.now_ms, chain.time_ms = NOW_MS + clock_ms, NOW_MS + block_time_ms
+    await rounds(author)
+    assert author.vault.has(digest)
+
+
+async def test_an_envelope_stays_if_its_block_arrives_just_before_a_collection(
+    chain: Chain, nodes: list[Node], monkeypatch
+) -> None:
+    author = nodes[1]
+    digest = author.put(sealed(1))
+    author.now_ms += DAY_MS
+
+    async def commit_blocks():
+        chain.anchor(1, sealed(1))
+        chain.time_ms = author.now_ms
+
+    monkeypatch.setattr(author.replicator.repair, "drain", commit_blocks)
+    await author.replicator.round()
+    assert (author.index.record_of(digest), author.vault.has(digest)) == (None, True)
+
+
+async def test_storing_an_envelope_again_restarts_its_grace_period(chain: Chain, nodes: list[Node]) -> None:
+    author = nodes[1]
+    author.put(sealed(1))
+    chain.time_ms = author.now_ms = NOW_MS + DAY_MS
+    digest = author.put(sealed(1))
+    await rounds(author)
+    assert author.vault.has(digest)
 
 
 async def test_the_replicator_resumes_following_the_chain_after_a_crash(
@@ -230,13 +273,15 @@ def test_block_time_alone_does_not_prove_catch_up_if_a_freshness_check_is_possib
 
 
 async def test_garbage_collection_finishes_a_pass_and_then_waits_for_the_next(
-    nodes: list[Node], monkeypatch: pytest.MonkeyPatch
+    chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(replication, "COLLECT_DIGESTS", 2)
     author = nodes[1]
     for number in range(3):
         author.put(sealed(number))
-    author.now_ms += GRACE_MS
+    chain.time_ms += DAY_MS
+    await author.replicator._catch_up()
+    author.now_ms += replication.ANCHOR_LIFETIME_MS
     for _ in range(2):
         await author.replicator._collect_if_due()
     author.now_ms += 1  # The envelopes expire just after the pass.

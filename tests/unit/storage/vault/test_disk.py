@@ -377,7 +377,8 @@ def test_bulk_envelopes_are_stored_in_arrival_order(store: MemoryKV, opened: Vau
     assert again.totals().envelopes == 2 * len(BULK) + 2
 
 
-def test_a_damaged_bulk_envelope_is_repaired_in_place(store: MemoryKV, opened: Vault) -> None:
+def test_a_damaged_bulk_envelope_is_repaired_in_place(store: MemoryKV) -> None:
+    opened = Vault(store, digest_of, create=True, clock_ms=lambda: 77)
     opened.put_many(BULK)
     rows = list(store.iterate(b""))
     key, _ = next(iter(store.iterate(schema.PIECE)))

@@ -105,6 +105,14 @@ def pour(into: EnvelopeStore, envelope: bytes, digest: bytes | None = None) -> i
         return incoming.finish()
 
 
+def test_storing_an_envelope_again_renews_its_time(vault: S3Vault, index: MemoryKV, bucket: Bucket) -> None:
+    entries = [(digest_of(SMALL), SMALL)]
+    vault.put_many(entries)
+    later = S3Vault(index, bucket, Hasher, clock_ms=lambda: 99)
+    later.put_many(entries)
+    assert (later.came_ms(digest_of(SMALL)), later.totals()) == (99, Totals(1, len(SMALL)))
+
+
 def test_stored_envelopes_are_read_back_and_counted(vault: S3Vault, index: MemoryKV, bucket: Bucket) -> None:
     entries = [(digest_of(one), one) for one in (SMALL, OTHER, EMPTY)]
     vault.put_many(entries)
