@@ -34,6 +34,8 @@ _IMAGE: Final = "an image or a scanned page"
 _TEXT_KEYS: Final = ("/Contents", "/RC", "/V", "/Title", "/Subject", "/Keywords", "/Alt", "/ActualText")
 """The keys that hold the text of comments, form fields, bookmarks and the document's properties."""
 _WARNINGS_MAX: Final = 1_000
+_REPAIRING_LOGGERS: Final = ("pypdf._reader", "pypdf.generic", "pypdf._encryption", "pypdf._crypt_providers")
+"""These modules warn of flaws that ordinary files have, such as a wrong index. Any other warning may hide text."""
 
 
 def read_pdf(content: bytes) -> tuple[str, str, list[str]]:
@@ -134,11 +136,11 @@ def _dictionaries(reader: PdfReader) -> Iterator[DictionaryObject]:
 def main() -> None:
     """Read the file under the resource limits. Any failure ends the process with a status other than 0."""
     limit_resources()
-    # pypdf skips a stream or a font that it cannot decode, and only logs a warning.
+    # pypdf skips a page, a stream or a font that it cannot decode, and only logs a warning.
     warnings = BufferingHandler(_WARNINGS_MAX)
     warnings.flush = lambda: None  # type: ignore[method-assign]
-    for name in ("pypdf._page", "pypdf._text_extraction", "pypdf._cmap", "pypdf.filters"):
-        logging.getLogger(name).addHandler(warnings)
+    warnings.addFilter(lambda warning: not warning.name.startswith(_REPAIRING_LOGGERS))
+    logging.getLogger("pypdf").addHandler(warnings)
     text, unread_part, image_hashes = read_pdf(sys.stdin.buffer.read())
     json.dump([text, unread_part or ("a damaged part" if warnings.buffer else ""), image_hashes], sys.stdout)
 

@@ -16,7 +16,7 @@ from fontTools.fontBuilder import FontBuilder
 from fontTools.pens.t2CharStringPen import T2CharStringPen
 from fontTools.pens.ttGlyphPen import TTGlyphPen
 from pypdf import PdfWriter
-from pypdf.generic import DecodedStreamObject, DictionaryObject, NameObject, NumberObject
+from pypdf.generic import ArrayObject, DecodedStreamObject, DictionaryObject, NameObject, NumberObject
 
 from consilium.client.crypto.part_tags import ORIGINAL_TITLE
 from consilium.ingest.classification import file_text
@@ -117,6 +117,21 @@ def pdf_with_form(form_text, stream_filter=None):
 @pytest.mark.parametrize(("text", "expected"), [(ORDINARY, GENERAL), (SENSITIVE, ("hiv",))])
 def test_the_text_of_a_form_in_a_pdf_file_is_read(text, expected):
     assert categories(letter(pdf_with_form(text), "application/pdf")) == expected
+
+
+def test_a_page_that_the_reader_skips_keeps_a_pdf_file_restricted():
+    writer, content = PdfWriter(clone_from=io.BytesIO(pdf(ORDINARY))), io.BytesIO()
+    writer.append(io.BytesIO(pdf(SENSITIVE)))
+    pages = writer.root_object["/Pages"]["/Kids"]
+    pages[1] = ArrayObject([pages[1]])
+    writer.write(content)
+    assert categories(letter(content.getvalue(), "application/pdf")) == RESTRICTED
+
+
+@pytest.mark.parametrize(("text", "expected"), [(ORDINARY, GENERAL), (SENSITIVE, ("hiv",))])
+def test_a_pdf_file_with_a_repairable_index_is_read(text, expected):
+    content = pdf(text).rpartition(b"startxref")[0] + b"startxref\n7\n%%EOF\n"
+    assert categories(letter(content, "application/pdf")) == expected
 
 
 def font_program(is_truetype):
