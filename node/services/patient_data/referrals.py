@@ -60,8 +60,7 @@ def _letters(transaction: DatabaseTransaction, request: PatientRequest) -> list[
             name: [value.hex() for value in getattr(letter.offer, name, ())]
             for name in ("compartments", "names", "consent_ids")
         }
-        for letter in letters
-        if letter.is_listed(has_died=has_died)
+        for letter in addressed_letters.listed(letters, has_died=has_died)
     ][:LISTED_REFERRALS_MAX]
 
 

@@ -121,10 +121,6 @@ class AddressedLetter(msgspec.Struct, frozen=True):
         """Whether the letter is withheld, or has been released or copied because it was."""
         return self.state in ("withheld", "blocked", "released", "copied") or bool(self.releases)
 
-    def is_listed(self, *, has_died: bool) -> bool:
-        """Return whether the desk and the portal list the letter. No event updates its state at a death."""
-        return bool(self.releases) if has_died else self.needs_remedy
-
 
 def id_of(transaction: DatabaseTransaction, letter: AddressedLetter) -> bytes:
     """Return a row's id. It is the same at every gateway, and after a restore."""
@@ -183,6 +179,13 @@ def bookmark(transaction: DatabaseTransaction) -> str | None:
 def put_bookmark(transaction: DatabaseTransaction, position: str) -> None:
     """Replace the value that `bookmark` returns."""
     transaction.upsert(POSITION, {"name": "events", "bookmark": position})
+
+
+def listed(letters: Iterable[AddressedLetter], *, has_died: bool) -> list[AddressedLetter]:
+    """Return the letters that the desk and the portal list. A death ends them, although no event updates their rows."""
+    if has_died:
+        letters = (replace(letter, state="ended") for letter in letters)
+    return [letter for letter in letters if letter.needs_remedy]
 
 
 def describe(transaction: DatabaseTransaction, letter: AddressedLetter) -> dict[str, Any]:

@@ -68,6 +68,8 @@ class _LetterSnapshot(NamedTuple):
         withdrawn_ids: The records that the addressee could read, and that no longer hold.
         other_rows: The rows of its addressees whom the gateway can find, if this row is for the unknown ones.
         is_corrected: Whether the addressee must be told that one of its files has changed.
+        is_suspended: Whether it is a sensitive letter about a patient who is recorded as dead. That may be a mistake,
+            and the correction of a Patient record does not wake the letter.
     """
 
     letter: AddressedLetter
@@ -79,6 +81,7 @@ class _LetterSnapshot(NamedTuple):
     withdrawn_ids: tuple[bytes, ...] = ()
     other_rows: Sequence[AddressedLetter] = ()
     is_corrected: bool = False
+    is_suspended: bool = False
 
 
 class Refresher:
@@ -145,7 +148,11 @@ class Refresher:
                 letter, state="ended", offer=None, releases=tuple(granted.used_ids), readable_ids=()
             )
             is_gone = record is None and not granted.active_ids
-            return _LetterSnapshot(replace(ended, addressee_name=""), b"" if is_gone else b"ended")
+            look = _LetterSnapshot(replace(ended, addressee_name=""), b"" if is_gone else b"ended")
+            if record is not None and await deaths.has_died(session, self._database, [patient]):
+                _, is_sensitive = await self._parts_and_sensitivity(patient, history[-1], record)
+                return look._replace(is_suspended=is_sensitive)
+            return look
         line, resource = history[-1], record.resource
         scope = await access.peer_scope(self._services, letter.member, letter.addressee, patient)
         lines, names = await releases.parts_of(
@@ -206,11 +213,7 @@ class Refresher:
         links = addressees_of(resource)
         members = await self._doctors.members_of(links)
         unknown_links = self._doctors.unknown_among(links, members)
-        general_ids = (await access.scope_for(session, session.identity, letter.patient)).general
-        lines, _ = await releases.parts_of(
-            session, letter.patient, line, record, is_general=line.compartment in general_ids
-        )
-        is_sensitive = not access.compartments_of(lines).issubset(general_ids)
+        lines, is_sensitive = await self._parts_and_sensitivity(letter.patient, line, record)
         if not is_sensitive and not letter.copies:
             return _LetterSnapshot(letter)
         is_awaited = is_sensitive and bool(unknown_links) and await self._is_current(letter, record)
@@ -231,6 +234,17 @@ class Refresher:
         )
         title, author = copies.title_of(resource), await self._author(resource)
         return _LetterSnapshot(letter, _version_of(lines), title, author, is_sensitive, other_rows=other_rows)
+
+    async def _parts_and_sensitivity(
+        self, patient: bytes, line: RecordLine, record: OwnRecord
+    ) -> tuple[Sequence[RecordLine], bool]:
+        """Return a letter with its files, and whether any of them is sensitive."""
+        session = self._session
+        general_ids = (await access.scope_for(session, session.identity, patient)).general
+        lines, _ = await releases.parts_of(
+            session, patient, line, record, is_general=line.compartment in general_ids
+        )
+        return lines, not access.compartments_of(lines).issubset(general_ids)
 
     async def _author(self, resource: Mapping[str, Any]) -> bytes:
         """Return the ledger id of the staff member who has signed or written a letter, or nothing."""
@@ -351,13 +365,13 @@ class Refresher:
                 letter.readable_ids,
             ):
                 referrals.wake_all(transaction, [letter.patient])
-            is_kept = letter.needs_remedy or letter.copies or look.is_sensitive
+            is_kept = letter.needs_remedy or letter.copies or look.is_sensitive or look.is_suspended
             kept_ms = KEPT_MS + (releases.RELEASE_MS if letter.releases else 0) if is_kept else RECENT_MS
             if not look.version or (age_ms >= kept_ms and letter.state != "released"):
                 addressed_letters.delete(transaction, letter)
                 return False
             letter = _tell_addressee(transaction, replace(letter, reported=look.version), stored, now_ms)
-            is_waiting = age_ms < RECENT_MS and not letter.readable_ids
+            is_waiting = look.is_suspended or (age_ms < RECENT_MS and not letter.readable_ids)
             pause_ms = WAITING_REPEAT_MS if is_waiting else REPEAT_MS
             if look.unread_denial_ms:
                 pause_ms = min(pause_ms, max(UNCERTAIN_REPEAT_MS_MIN, now_ms - look.unread_denial_ms))

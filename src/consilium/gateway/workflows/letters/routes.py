@@ -168,7 +168,7 @@ class LetterRoutes:
 
         letters = await self._database.query(load)
         has_died = bool(letters) and await deaths.has_died(self._session, self._database, accounts)
-        letters = [letter for letter in letters if letter.is_listed(has_died=has_died)][:LISTED_LETTERS_MAX]
+        letters = addressed_letters.listed(letters, has_died=has_died)[:LISTED_LETTERS_MAX]
         owners = {letter.patient for letter in letters}
         managed_accounts = {account for account in owners if await self._permits.wallet(account)}
         views = await self._database.query(self._describe, letters)
@@ -189,6 +189,8 @@ class LetterRoutes:
         requester, letter, patient = await self._at_desk(request)
         body = await read_value(request, ReleaseRequest)
         _require_version(letter, body.record)
+        if await deaths.has_died(self._session, self._database, [letter.patient]):
+            raise Refused("letters.not_releasable", "the patient is recorded as dead")
         form = SignedForm(letter.record, requester.session.identity, body.reference.strip())
 
         def store_form() -> None:
