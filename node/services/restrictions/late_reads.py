@@ -40,7 +40,6 @@ PAUSE_S: Final = 0.05
 DELAY_MS_MAX: Final = 5_000
 """A restriction may take this long to reach a node that is connected. Only a later one is examined."""
 SAVE_AFTER_BLOCKS: Final = 100
-LISTED_READS_MAX: Final = 100
 LOG_SOURCE: Final = "despite-block"
 """The source of the entry that marks such a read in the patient's log."""
 
@@ -242,7 +241,7 @@ class LateReads:
             "The privacy officer must assess these reads.",
             details=[
                 Detail(time, "reader" if is_certain else "possible reader", reader)
-                for (time, reader), is_certain in sorted(listed_reads.items())[:LISTED_READS_MAX]
+                for (time, reader), is_certain in sorted(listed_reads.items())
             ],
             accounts=sorted(accounts),
         )

@@ -12,7 +12,6 @@ from consilium.ingest.reclassification.stored_chart import StoredChart
 from consilium.ingest.review.items import NO_ORIGINAL, NOT_RECORDED, READ_BEFORE_SENSITIVE, Finding
 from consilium.ingest.review.store import ReviewQueue
 
-LISTED_READS_MAX: Final = 50
 _SOURCE: Final = "classification"
 _WAS_READ: Final = (
     "These records became sensitive after other institutions had been allowed to read them. The privacy officer must "
@@ -35,7 +34,7 @@ async def report_readers(session: Session, database: Database, chart: StoredChar
             NO_ORIGINAL,
             b"",
             message=_WAS_READ,
-            details=details[:LISTED_READS_MAX],
+            details=details,
             accounts=[chart.patient],
         )
         await database.run(_hold, database, finding)
