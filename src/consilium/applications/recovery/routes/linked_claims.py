@@ -31,7 +31,13 @@ from consilium.applications.recovery.database import linked_claims as store
 from consilium.applications.recovery.database.linked_claims import LinkedClaim
 from consilium.applications.recovery.errors import CLAIM_CHANGED, NO_PATIENT, WRONG_NUMBER
 from consilium.applications.recovery.routes import enrolment
-from consilium.applications.recovery.routes.linked_safeguards import is_valid, obstacle_to, read, write
+from consilium.applications.recovery.routes.linked_safeguards import (
+    has_new_guardian,
+    is_valid,
+    obstacle_to,
+    read,
+    write,
+)
 from consilium.applications.recovery.routes.patients import Id, account_of
 from consilium.applications.recovery.routes.recoveries import NUMBER_DIGITS, recovery_number
 from consilium.client import CertifiedState, Session, handover
@@ -214,6 +220,8 @@ async def _next_stage(context: JobContext, patient_session: Session, claim: Link
         return claim
     if obstacle := await obstacle_to(context, claim.device):
         return claim.ended("stopped", obstacle)
+    if await has_new_guardian(session, claim):
+        return claim.ended("expired")  # The device repeats the claim, which then goes to a reviewer.
     if claim.stage == "proposed":
         return claim if await _is_proposed(session, claim) else claim.ended("expired")
     try:

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from consilium.appkit import JobContext, RouteError, deaths, identity_documents
 from consilium.applications.recovery import client, contract
 from consilium.applications.recovery.database import linked_claims as store
-from consilium.applications.recovery.database.linked_claims import DeviceKey, IdentityCheck
+from consilium.applications.recovery.database.linked_claims import DeviceKey, IdentityCheck, LinkedClaim
 from consilium.applications.recovery.routes.patients import account_of
-from consilium.client import CertifiedState, Session
-from consilium.contracts.api import identity
+from consilium.client import CertifiedState, Session, events_of
+from consilium.contracts.api import identity, representation
 from consilium.database import DatabaseTransaction
 from consilium.ledger.api import Digest, Refused, StateReader, Tag, verify
 
@@ -100,6 +100,19 @@ async def obstacle_to(context: JobContext, device: DeviceKey) -> str:
     return "" if source is not None and {*device.source_keys} <= {*source.keys} else "keys"
 
 
+async def has_new_guardian(session: Session, claim: LinkedClaim) -> bool:
+    """Return whether a current guardian was appointed after the claim, so that its review may have missed that."""
+    account = claim.device.account
+    guardians = representation.current(
+        await account_of(session, account), representation.GUARDIAN, session.clock_ms
+    )
+    if guardian_ids := {guardian.identity for guardian in guardians}:
+        async for entry in events_of(session.rpc, ("representation.appointed",), account):
+            if entry.event.time_ms > claim.requested_ms and entry.event.subjects[1] in guardian_ids:
+                return True
+    return False
+
+
 async def may_hand_over(context: JobContext, account: bytes, key: bytes) -> bool:
     """Return whether an approved key may have the account. Only a linked claim can have been stopped meanwhile."""
     claim = await read(context, lambda transaction: store.claim_of(transaction, account))
@@ -107,7 +120,11 @@ async def may_hand_over(context: JobContext, account: bytes, key: bytes) -> bool
         return claim is None or key not in claim.replaced_keys
     # The approval can arrive before the claim is stored as proposed.
     is_due = claim.ready_ms is not None and claim.ready_ms <= await context.session.tip_ms()
-    return is_due and not await obstacle_to(context, claim.device)
+    return (
+        is_due
+        and not await obstacle_to(context, claim.device)
+        and not await has_new_guardian(context.session, claim)
+    )
 
 
 async def approve_announced_key(context: JobContext, account: bytes, proposal: contract.Recovery) -> None:
