@@ -24,7 +24,7 @@ from consilium.database import Database, DatabaseTransaction
 from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
 
 PENDING_MS: Final = contract.HOUR_MS
-"""How long an appointment waits for its visit to appear on the ledger."""
+"""How long an appointment waits for its visit to appear on the ledger, in block time."""
 PAGE_APPOINTMENTS: Final = 500
 """How many appointments one run of `follow_deaths` checks."""
 
@@ -124,12 +124,13 @@ async def book(
     The booking note on the ledger names no patient, because an erasure could not delete it.
     """
     await require_not_erased(session, appointment.patient)
-    await write(
-        database,
-        lambda transaction: (
-            store.get(transaction, token.visit) or save(transaction, appointment, session.clock_ms)
-        ),
-    )
+
+    def save_pending(transaction: DatabaseTransaction) -> None:
+        stored = store.get(transaction, token.visit) or appointment
+        if stored.status == "pending":  # A retry starts the wait again.
+            save(transaction, replace(stored, created_ms=appointment.created_ms), session.clock_ms)
+
+    await write(database, save_pending)
     kind_of_visit = booking_note.Choice(is_in_person=appointment.choice.is_in_person)
     note = Letter("", reason=booking_note.with_choice("", kind_of_visit))
     await reserve_slot(session, offer, place, note, token, region=region, payer=payer)
@@ -266,7 +267,8 @@ async def follow_ledger(context: JobContext) -> None:
         entries, update, lambda entry: ItemId(entry[0].visit, entry[0].patient)
     )
     if context.state.get("day") != (today := session.clock_ms // DAY_MS):
-        kept_statuses = ACTIVE_STATUSES if unfinished_ids else ()  # A failed update must not expire.
+        # A failed update must not expire, and only block time ends the wait of a pending appointment.
+        kept_statuses = ACTIVE_STATUSES if unfinished_ids else ("pending",)
         await write(database, partial(store.expire, now_ms=session.clock_ms, kept_statuses=kept_statuses))
         context.state["day"] = today
 
@@ -294,7 +296,10 @@ async def _confirm(
     session: Session, database: Database, pending: Appointment, visit: contract.Visit | None
 ) -> bool:
     """Book a pending appointment whose visit is on the ledger, or delete one that has failed. Return False to wait."""
-    is_overdue = session.clock_ms > pending.created_ms + PENDING_MS
+    deadline_ms = pending.created_ms + PENDING_MS
+    is_overdue = session.clock_ms > deadline_ms and await session.tip_ms() > deadline_ms
+    if is_overdue and visit is None:  # The node may have caught up since `visit` was read.
+        visit = await session.state(contract.VISITS, pending.visit)
     details = None
     if visit is not None and visit.clinic == session.identity:
         details = VisitDetails(pending.visit, visit, await session.state(contract.OFFERS, visit.offer))
