@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock, PropertyMock, patch
+
 import pytest
 from msgspec.structs import replace as replace_fields
 
 from consilium.appkit import fhir_problems, filing
-from consilium.applications.prescription import client
+from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.database import deliveries
 from consilium.applications.prescription.database.schema import SCHEMA
 from consilium.applications.prescription.model.delivery import reference_of
 from consilium.applications.prescription.routes import staff
 from consilium.applications.prescription.tests.delivery_fixtures import journey as journey
 from consilium.applications.prescription.workflows import chart_entries, issuing, medication_list
+from consilium.client import Session
 from consilium.ledger.errors import Refused
 
 GUARDIAN, STRANGER = b"g" * 16, b"s" * 16
@@ -135,6 +138,22 @@ async def test_listing_the_prescriptions_files_a_cancellation_by_the_patient(jou
     await client.cancel(journey.here.harbour, status.slip, as_patient=True)
     await medication_list.of_slips(journey.practice)
     assert [entry["status"] for entry in filed] == ["active", "cancelled"]
+
+
+@ON_SQLITE
+@pytest.mark.parametrize(("block_time_ms", "state"), [(0, "sent"), (120_000, "returned")])
+async def test_an_unknown_prescription_is_returned_only_once_the_node_has_caught_up(
+    journey, block_time_ms, state
+):
+    await journey.send((await journey.prescribe()).slip, ALLERGIES)
+    sent_ms = journey.here.clinic.clock_ms
+    with (
+        patch.object(client, "look", AsyncMock(side_effect=contract.UNKNOWN())),
+        patch.object(Session, "clock_ms", PropertyMock(return_value=sent_ms + 3_600_000)),
+        patch.object(Session, "tip_ms", AsyncMock(return_value=sent_ms + block_time_ms)),
+    ):
+        await journey.worklist()
+    assert [order_state for order_state, _ in journey.order_states()] == [state]
 
 
 @ON_SQLITE

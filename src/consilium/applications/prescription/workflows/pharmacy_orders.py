@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 ORDERS_PER_ROUND_MAX: Final = 20
 LOCK_TIMEOUT_S: Final = 30.0
 CATCH_UP_MS: Final = 60_000
-"""How long the pharmacy's node may be behind the node from which the patient has read the prescription."""
+"""Once the pharmacy's node has a block that is this much newer than an order, it also has the prescription."""
 _FINAL_ERRORS: Final = ("prescription.", "carried.", "erasure.")
 """The prefixes of the error codes after which another attempt to claim an order cannot succeed."""
 
@@ -139,6 +139,7 @@ class PharmacyOrders:
 
     async def _accept(self, order: PharmacyOrder) -> None:
         permit, number = permits.read(order.permit.encode()), order.number
+        may_be_behind = await self._session.tip_ms() < order.sent_ms + CATCH_UP_MS
         try:
             status = await self.dispensing_point.resume(permit.view) or await client.look(
                 self._session, permit.view
@@ -150,9 +151,8 @@ class PharmacyOrders:
                 )
             status = await client.show(self._session, permit.view)
         except Refused as refusal:
-            is_recent = self._session.clock_ms < order.sent_ms + CATCH_UP_MS
             if not refusal.code.startswith(_FINAL_ERRORS) or (
-                is_recent and refusal.code == contract.UNKNOWN.code
+                may_be_behind and refusal.code == contract.UNKNOWN.code
             ):
                 raise
             returned_order = replace(order.ended("returned", number), reason="unavailable")
