@@ -40,7 +40,7 @@ from consilium.runtime.clock import wall_ms
 from consilium.runtime.retry import Retry
 
 KEY_RETENTION_MS: Final = 24 * 3_600_000
-"""How long a key is remembered after its first use."""
+"""How long a key is remembered after its last attempt began."""
 WAIT_S: Final = 20.0
 """How long a request waits for another one with the same key. It exceeds the lease of a crashed gateway."""
 RESPONSE_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -207,8 +207,9 @@ class IdempotentRequests:
         with self._database.write() as transaction:
             now_ms, holder_id = wall_ms(), new_holder()
             row = rows.first(transaction, REQUESTS, REQUESTS.c.id == request_id, REQUESTS.c.until_ms > now_ms)
+            until_ms = now_ms + KEY_RETENTION_MS
             if row is None:
-                seed, until_ms = secrets.token_bytes(SEED_BYTES), now_ms + KEY_RETENTION_MS
+                seed = secrets.token_bytes(SEED_BYTES)
                 for table in (STEPS, MENTIONS):
                     transaction.execute(table.delete().where(table.c.request == request_id))
             elif row.fingerprint != fingerprint:
@@ -222,7 +223,10 @@ class IdempotentRequests:
             elif _LEASES.holder_of(transaction, request_id) is not None:
                 return None
             else:
-                seed, until_ms = transaction.decrypt(row.seed), row.until_ms
+                seed = transaction.decrypt(row.seed)
+                transaction.execute(
+                    STEPS.update().where(STEPS.c.request == request_id).values(until_ms=until_ms)
+                )
             values = {
                 "id": request_id,
                 "fingerprint": fingerprint,

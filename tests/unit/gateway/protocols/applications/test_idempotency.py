@@ -139,6 +139,23 @@ async def test_an_erasure_deletes_every_response_that_may_concern_the_patient(da
     again.assert_not_awaited()
 
 
+async def test_retries_during_a_long_outage_keep_the_request_and_its_transaction(database):
+    requests, attempts = IdempotentRequests(database), []
+
+    async def time_out(attempt):
+        if not attempts:
+            await attempt._save("book", b"signed")
+        attempts.append((attempt.secret("token"), await attempt._load("book")))
+        raise Refused("rpc.timeout")
+
+    for number in range(4):
+        with later(number * (KEY_RETENTION_MS - 60_000)):
+            requests.sweep()
+            with pytest.raises(Refused, match=r"rpc\.timeout"):
+                await requests.run(b"k", b"", time_out)
+    assert attempts == [(attempts[0][0], b"signed")] * 4
+
+
 async def test_idempotency_keys_expire(database):
     requests = IdempotentRequests(database)
     await requests.run(b"k", b"", returning(DONE._replace(patients=(ADA,))))
