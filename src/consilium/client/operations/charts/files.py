@@ -247,6 +247,8 @@ async def send(
             committed = await session.submit(first_batch, certified=True, keep=save_transaction)
             for batch in notifications:
                 await session.submit(batch)
+        # The vault may have dropped an earlier attempt's upload just before its anchor arrived.
+        await _upload(rpc, resume_state.digest, staged_file, lambda done, total: None)
         await asyncio.to_thread(staged_file.delete)
         return SentFile(resume_state.record, size, resume_state.digest, committed.id, committed.height)
 

@@ -271,6 +271,23 @@ async def test_a_corrupt_download_does_not_create_the_target_file(hospital: Hosp
     assert (await hospital.read(done.record, target)).size == SIZE
 
 
+async def test_a_file_that_the_vault_drops_before_its_anchor_commits_is_uploaded_again(
+    hospital: Hospital, scan: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    corrections = files.correction_operations
+
+    async def collect_envelopes(*arguments: Any) -> Any:
+        assert (
+            hospital.vault.forget([digest for digest, size in hospital.vault.digests() if size > SIZE]) == 1
+        )
+        return await corrections(*arguments)
+
+    monkeypatch.setattr(files, "correction_operations", collect_envelopes)
+    done = await hospital.sent(scan)
+    await hospital.permit()
+    assert same((await hospital.read(done.record, scan.with_name("read"))).path, scan)
+
+
 async def test_an_interrupted_upload_resumes(
     hospital: Hospital, scan: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
