@@ -31,7 +31,7 @@ class StorageSection(Section, frozen=True):
         Meta(
             ge=60,
             description="How long, in block time, an encrypted record is kept without an anchor on the chain. "
-            "A value below 660 counts as 660, because an anchor can take that long.",
+            "Keep it longer than your longest import. A value below 660 counts as 660.",
         ),
     ] = 86_400
     write_buffer_bytes: Annotated[
