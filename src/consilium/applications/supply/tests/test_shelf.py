@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -12,7 +13,9 @@ from consilium.applications.supply import client, contract
 from consilium.applications.supply.model.events import Commissioning, VoidShipping
 from consilium.applications.supply.tests.traders import GTIN, LOT, code, trade
 from consilium.applications.supply.workflows import inventory, recalls
+from consilium.client import events
 from consilium.client.session import RefusedByLedger
+from consilium.ledger.errors import Refused
 
 
 async def test_a_watching_pharmacy_is_notified_of_a_new_recall(tmp_path: Path) -> None:
@@ -76,3 +79,28 @@ async def test_a_cancelled_pack_does_not_block_receiving_the_rest_of_a_shipment(
         assert not inventory.all_of(await inventory.incoming_shipments(harbour.session, harbour.book))
         (row,) = await inventory.rows(harbour.book)
         assert row.packs == {"held": 1}
+
+
+async def test_a_node_that_is_behind_does_not_cancel_incoming_goods(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(events, "IDLE_BLOCKS_MAX", -1)  # The bookmark then lies between two blocks.
+    async with trade(tmp_path) as there:
+        maker, harbour = there.maker, there.harbour
+        await maker.make(2001, 2002)
+        earlier_height = await harbour.session.rpc.certified_height()
+        await maker.send(harbour, 2001, 2002)
+        await inventory.incoming_shipments(harbour.session, harbour.book)
+
+        async def certified_height(at_least: int = 0) -> int:
+            if at_least > earlier_height:
+                raise Refused("rpc.behind")
+            return earlier_height
+
+        with monkeypatch.context() as patched:
+            patched.setattr(harbour.session.rpc, "certified_height", certified_height)
+            patched.setattr(harbour.session, "states", AsyncMock(return_value=[None]))
+            with pytest.raises(Refused, match=r"rpc\.behind"):
+                await inventory.incoming_shipments(harbour.session, harbour.book)
+        (coming,) = await inventory.incoming_shipments(harbour.session, harbour.book)
+        assert coming.packs == 2

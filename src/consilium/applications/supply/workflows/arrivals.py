@@ -41,6 +41,8 @@ async def fetch_new(
     """
     saved_bookmark, unread_ids = await inventory_db.ask(_load_progress)
     bookmark = await Bookmark.resume(session.rpc, saved_bookmark)
+    # A restored node may lack shipments that the database has, and they would then seem to be cancelled.
+    await session.rpc.certified_height(max(0, bookmark.position.height - 1))
     cursor = EventCursor(session.rpc, [contract.SENT.name], session.identity, after=bookmark.position)
     shipment_ids = unread_ids + [
         codec.decode(notification.event.data, contract.Moved, EVENT_BYTES_MAX).shipment
