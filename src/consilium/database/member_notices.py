@@ -55,7 +55,7 @@ class Notice(msgspec.Struct, frozen=True):
     """A notice. `member` is its addressee in the outbox, and its sender once it is received.
 
     `subject` is the id of what it is about, and `records` are the ids of the records that the addressee should know.
-    Notices can overtake each other, so `event_ms` gives the time of the event if its order matters.
+    `event_ms` gives the time of the event, because a notice can overtake another one, or the blocks that it refers to.
     Only earlier releases count `attempts` here.
     """
 
@@ -67,6 +67,14 @@ class Notice(msgspec.Struct, frozen=True):
     queued_ms: int = 0
     attempts: int = 0
     event_ms: int = 0
+
+    def require_blocks(self, tip_ms: int) -> None:
+        """Raise Refused `chain.unknown_height` if the node may still lack a record or consent that the sender saw.
+
+        Call it before you drop a notice that fails a check. Read `tip_ms` before the state that you check.
+        """
+        if tip_ms < self.event_ms:
+            raise Refused("chain.unknown_height", "this node has no block yet that is newer than a notice")
 
 
 def send(transaction: DatabaseTransaction, notice: Notice, due_ms: int) -> None:

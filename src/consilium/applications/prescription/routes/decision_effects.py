@@ -163,7 +163,10 @@ async def _hold_or_release(context: JobContext, restriction: Restriction, status
 async def _take_notice(context: JobContext, notice: members.Notice) -> None:
     """Tell the prescriber of another member's decision about an own record, and restrict its prescriptions."""
     session, (kind, action) = context.session, NOTICE_EFFECTS[notice.kind]
+    tip_ms = await session.tip_ms()
     origin = (await members.origins_of(session, [notice.subject])).get(notice.subject)
+    if origin is None:
+        notice.require_blocks(tip_ms)
     if origin is None or (origin.author, origin.patient) != (session.identity, notice.patient):
         await store_of(context).run(partial(members.finish, notice=notice), write=True)
         return

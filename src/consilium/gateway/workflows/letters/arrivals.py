@@ -59,6 +59,7 @@ class Arrivals:
         """Check a notice against the ledger. The inbox asks the custodians whenever it shows the item."""
         session, database = self._session, self._services.database
         is_withdrawal = notice.kind == WITHDRAWAL_KIND
+        tip_ms, unsettled_ids = await session.tip_ms(), set(notice.records)
         await wait_until_visible(session.rpc)
         reader = await session.state(IDENTITIES, notice.subject)
         is_staff = reader is not None and (reader.kind, reader.sponsor) == (PRACTITIONER, session.identity)
@@ -69,6 +70,11 @@ class Arrivals:
                 line = next(line for line in reversed(history) if line.record in notice.records)
                 if line.author == notice.member and line.visible and (is_withdrawal or scope.permits(line)):
                     letters.append((history, line, line.compartment not in scope.general))
+                elif line.visible:
+                    continue
+                unsettled_ids.difference_update(version.record for version in history)
+        if unsettled_ids:
+            notice.require_blocks(tip_ms)
         needs_name = bool(letters) and not is_withdrawal
         patient_name = await access.patient_name(self._services, notice.patient) if needs_name else ""
 

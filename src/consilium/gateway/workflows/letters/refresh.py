@@ -34,7 +34,7 @@ from consilium.gateway.shared.core.requester import FhirRequester
 from consilium.gateway.workflows.letters import copies, releases
 from consilium.gateway.workflows.letters.arrivals import CORRECTION_KIND, NOTICE_KIND, WITHDRAWAL_KIND
 from consilium.gateway.workflows.letters.collector import RECENT_MS
-from consilium.gateway.workflows.letters.own_letters import Doctors, read_letter
+from consilium.gateway.workflows.letters.own_letters import Doctors, is_missing, read_letter
 from consilium.gateway.workflows.letters.withholdings import is_withheld, withholdings_of
 from consilium.gateway.workflows.referrals import access
 from consilium.gateway.workflows.referrals.effects import letters_to_peer
@@ -44,6 +44,7 @@ from consilium.ingest.classification.imaging import security_labels
 from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.matching.reconciliation import OwnRecord
 from consilium.ingest.validation.sender_addresses import DELETED
+from consilium.ledger.errors import Refused
 
 LETTERS_AT_ONCE: Final = 4
 REFRESH_TIMEOUT_S: Final = 1_800.0
@@ -56,6 +57,8 @@ UNCERTAIN_REPEAT_MS_MIN: Final = 1_000
 """A denial's conditions reach a custodian after its event. The pause before the next look grows with its age."""
 KEPT_MS: Final = 400 * DAY_MS
 """How long a withheld letter can be released. A released one stays longer, so that the desk can revoke it."""
+TIP_AGE_MS_MAX: Final = 120_000
+"""A node with an older newest block may be catching up after a restore, and lack a letter that the database has."""
 NAME_CHARS_MAX: Final = 200
 
 
@@ -108,14 +111,23 @@ class Refresher:
         )
 
     async def _refresh(self, letter: AddressedLetter) -> None:
-        if await self._database.run(self._store, await self._look(letter)):
+        is_behind = await self._session.tip_ms() < self._session.clock_ms - TIP_AGE_MS_MAX
+        look = await self._look(letter)
+        if is_behind and (look.withdrawn_ids or not look.version):
+            raise Refused("rpc.behind", "a letter seems to have ended, but the newest block is old")
+        if await self._database.run(self._store, look):
             await notifications.notify(self._session, letter.patient, representatives=False)
 
     async def _newest(self, patient: bytes, record_id: bytes) -> tuple[list[RecordLine], OwnRecord | None]:
-        """Return an own record's versions, and the newest one's content unless it is erased or withdrawn."""
+        """Return an own record's versions, and the newest one's content unless it is erased or withdrawn.
+
+        Raises Refused `gateway.records_missing` while the vault lacks that content, which a repair can bring back.
+        """
         (history, *_) = await versions_of(self._session, patient, [record_id]) or [[]]
         is_own = bool(history) and history[-1].author == self._session.identity and history[-1].visible
         record = await read_letter(self._session, history[-1].record) if is_own else None
+        if is_own and record is None and await is_missing(self._session, history[-1].record):
+            raise Refused("gateway.records_missing", "the vault lacks a letter")
         if record is None or record.resource.get("status") == "entered-in-error":
             return history, None
         return history, None if DELETED in parts(mapping(record.resource.get("meta")).get("tag")) else record
@@ -357,7 +369,9 @@ class Refresher:
             corrected_ids = (letter.record,) if look.is_corrected else ()
             for kind, record_ids in ((WITHDRAWAL_KIND, look.withdrawn_ids), (CORRECTION_KIND, corrected_ids)):
                 if record_ids:
-                    notice = Notice(letter.member, kind, letter.patient, letter.addressee, record_ids)
+                    notice = Notice(
+                        letter.member, kind, letter.patient, letter.addressee, record_ids, event_ms=now_ms
+                    )
                     member_notices.send(transaction, notice, now_ms)
             is_news = _tell_sender(transaction, look, now_ms)
             if letter.is_referral and (stored.state, stored.readable_ids) != (
@@ -438,6 +452,8 @@ def _tell_addressee(
     record_id = letter.readable_ids[-1] if letter.readable_ids else b""
     is_announced = letter.is_referral and not (stored.needs_remedy or letter.needs_remedy)
     if record_id not in (b"", letter.notified) and not is_announced:
-        notice = Notice(letter.member, NOTICE_KIND, letter.patient, letter.addressee, (record_id,))
+        notice = Notice(
+            letter.member, NOTICE_KIND, letter.patient, letter.addressee, (record_id,), event_ms=now_ms
+        )
         member_notices.send(transaction, notice, now_ms)
     return replace(letter, notified=record_id)

@@ -125,13 +125,13 @@ class Refresher:
         """Read the sender's records and then the recipient's, because only a request that names both joins them."""
         own_id, patient = self._session.identity, referral.patient
         sender, recipient = (own_id, referral.peer) if referral.role == "sender" else (referral.peer, own_id)
+        # The clock would also count the time for which this node has been behind.
+        is_overdue = await self._session.tip_ms() >= referral.changed_ms + UNANSWERED_REPEAT_MS
         histories = await versions_of(self._session, patient, referral.records)
         request = next((history for history in histories if history[0].record == referral.request), None)
         if request is None or request[0].author != sender or request[-1].erased:
             # This node may not have the request's block yet. The sender repeats its notice in any case.
-            return _ReferralSnapshot(
-                referral, is_void=request is not None or self._is_older(referral, UNANSWERED_REPEAT_MS)
-            )
+            return _ReferralSnapshot(referral, is_void=request is not None or is_overdue)
         if referral.role == "recipient" and referral.progress is None and sender != own_id:
             await self._treatments.update(referral)  # The recipient may need it to read the request.
         scope = await self._own_scope(patient)
@@ -151,9 +151,7 @@ class Refresher:
             if referral.progress is None:
                 is_read = any(version.record == request[-1].record for version in referral.versions)
                 # The version that names the recipient may not yet be linked to the request.
-                return _ReferralSnapshot(
-                    referral, is_void=is_read and self._is_older(referral, UNANSWERED_REPEAT_MS)
-                )
+                return _ReferralSnapshot(referral, is_void=is_read and is_overdue)
         for account, authored in other_histories.items():
             if authored and not is_stopped:
                 referral = await self._read(
