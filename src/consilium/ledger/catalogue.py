@@ -848,6 +848,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The node has not caught up with the chain, so it cannot tell whether this record was erased.",
             "Wait until it reaches a quorum of the other validators and has caught up, then retry.",
         ),
+        "vault.repairing": _entry(
+            "The node lacks one of its institution's records, which it may still get from another node.",
+            "Wait for the repair, which `consilium node wait-repaired` shows. It needs the record's custodians.",
+        ),
         "vault.damaged": _entry(
             "The envelope does not match its digest. It was corrupted in transit or on this disk.",
             "If it was in transit, send it again. If it was stored here, check the disk. A running node "

@@ -92,7 +92,7 @@ NATURES: Final[dict[str, Nature]] = {
         smart="busy unreachable",
         snapshot="events_unconfirmed",
         transaction="duplicate expired postponed too_far_ahead unknown",
-        vault="damaged",
+        vault="damaged repairing",
     ),
     **_entries(
         Nature.FINAL,

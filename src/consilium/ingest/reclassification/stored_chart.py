@@ -54,6 +54,8 @@ class StoredChart:
         self.lines: Mapping[bytes, RecordLine] = {}
         self.birth_date = ""
         self.records: dict[bytes, CurrentRecord] = {}
+        self.unread_ids: list[bytes] = []
+        """The current records that did not open."""
         self._session = session
         self._class_map = class_map
         self._table = table
@@ -74,7 +76,9 @@ class StoredChart:
         async for version, own_record in read_versions(
             session, [record.version for record in self.records.values()]
         ):
-            if own_record is not None:
+            if own_record is None:
+                self.unread_ids.append(version.record)
+            else:
                 await asyncio.to_thread(self._describe, self.records[version.record], own_record)
         await asyncio.to_thread(self._inherit, noted_by_name)
         if relabelled := [

@@ -43,6 +43,7 @@ from consilium.gateway.shared.state.locks import exclusive
 from consilium.ingest.classification.imaging import security_labels
 from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.intake_classifier import ImportClassifier
+from consilium.ingest.matching.catching_up import has_recent_block, require_repaired
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import read_own_record
@@ -238,6 +239,7 @@ class StudyRecorder:
         The ledger can also be ahead after a crash or a restore.
         """
         for part in await self._database.query(self._store.parts_of, patient, study_uid):
+            is_behind = not await has_recent_block(self._session)
             record, continuation = await self._session.states(
                 records.RECORDS, [part.record, counterpart(part.record)]
             )
@@ -248,6 +250,8 @@ class StudyRecorder:
                     raise Refused(
                         "gateway.unreachable", "the study's earlier images are still being recorded"
                     )
+                if is_behind:
+                    raise Refused("rpc.behind", "the node may not have the study's earlier images yet")
             if record and record.envelope == tombstones.BLANK:
                 await self._database.run(self._store.erase, part)
             elif record is None or (version and (version.later or (continuation and version.earlier))):
@@ -263,7 +267,8 @@ class StudyRecorder:
     async def _newest_version(self, part: Part) -> Part | None:
         """Return a part with its newest record and that record's categories, or None if it has been withdrawn."""
         (record_id,) = await corrections.newest(self._session, [part.record])
-        record = await read_own_record(self._session, record_id)
+        if (record := await read_own_record(self._session, record_id)) is None:
+            await require_repaired(self._session, [record_id])
         if (
             record is None
             or record.resource.get("status") == "entered-in-error"

@@ -22,9 +22,10 @@ from consilium.formats.fhir.patient_details import is_deceased
 from consilium.gateway.shared.state.listed_work import ListedWork
 from consilium.ingest.interrupted_imports import settle_chart
 from consilium.ingest.matching import duplicates, patient_index, recorded_care
+from consilium.ingest.matching.catching_up import require_recent_block, require_repaired
 from consilium.ingest.matching.fingerprints import parse
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.matching.reconciliation import read_own_record, reconcile
+from consilium.ingest.matching.reconciliation import own_lines, read_own_record, reconcile
 from consilium.ingest.queue.import_leases import import_lease
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
@@ -134,10 +135,14 @@ class IndexBackfill:
     async def _compare_restored(self, account: bytes) -> None:
         """Note the care and the deaths in the records that are newer than the restored database."""
         session, journal = self._institution, self._journal
+        await require_recent_block(session)
         async with import_lease(self._database, account):
             await settle_chart(session, journal, account)
-            if missing_records := (await reconcile(session, journal, account)).missing:
-                await recorded_care.note_missing(session, journal, account, missing_records)
+            reconciliation = await reconcile(session, journal, account)
+            if reconciliation.missing:
+                await recorded_care.note_missing(session, journal, account, reconciliation.missing)
+        if not reconciliation.is_complete:
+            await require_repaired(session, [line.record for line in await own_lines(session, account)])
         await self._database.run(journal.note_compared, account)
 
     async def _check_vital_status(self, account: bytes) -> None:

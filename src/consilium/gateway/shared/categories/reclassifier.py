@@ -13,6 +13,7 @@ from consilium.gateway.shared.files.storing import ContentStore
 from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.intake import ExternalAccount, Intake
 from consilium.ingest.managed_accounts import ManagedAccounts
+from consilium.ingest.matching.catching_up import require_recent_block, require_repaired
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.queue.import_leases import import_lease
@@ -47,12 +48,14 @@ class Reclassifier:
     async def reclassify(self, patient: bytes) -> None:
         """Run one pass over a chart. Raises as `with_journal.reclassify`."""
         session, journal, contents = self._session, self._journal, self._contents
+        await require_recent_block(session)
         if await session.state(PATIENTS, patient) is None:
             return
         intake, class_map = await self.intake_for(patient), await contents.class_map_of(patient)
         store = partial(contents.store, patient)
         chart, writer = await reclassify(session, journal, intake, self._table, patient, class_map, store)
         await rename_moved_images(journal, chart, writer)
+        await require_repaired(session, chart.unread_ids)  # The other records have not waited for these.
 
     async def intake_for(self, patient: bytes) -> Intake:
         """Return the import with which a job writes to a patient's chart. Raises Refused `database.*`."""

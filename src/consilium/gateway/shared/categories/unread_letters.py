@@ -22,6 +22,7 @@ from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.classification.letters import FILES_MAX, decode_file
 from consilium.ingest.intake import Intake
 from consilium.ingest.matching import unread_files
+from consilium.ingest.matching.catching_up import require_recent_block
 from consilium.ingest.matching.tables import UNREAD_FILES
 from consilium.ingest.matching.unread_files import UnreadFile
 from consilium.ingest.repair.letters import ReadFile, files_beside
@@ -55,6 +56,7 @@ def unread_letters_job(
             await intake.reclassify_letters(file.patient, "apply", ReadFile(file.digest, scan_texts))
 
     async def handle(file: UnreadFile) -> None:
+        await require_recent_block(session)
         if table.screens_letters and await session.state(PATIENTS, file.patient) is not None:
             await release(file)
         await database.run(unread_files.finish, database, file)

@@ -31,6 +31,7 @@ from consilium.gateway.shared.charts.cache import OpenCharts
 from consilium.gateway.shared.core.requester import FhirRequester
 from consilium.gateway.workflows.care_plans import reminder_key, screening
 from consilium.gateway.workflows.care_plans.charts import PatientPlans, Plan, PlanCharts
+from consilium.ingest.matching.catching_up import has_recent_block
 from consilium.ledger.errors import Refused
 from consilium.runtime.jobs import JobProgress
 from consilium.runtime.retry import Retry
@@ -103,13 +104,14 @@ class Reminders:
     async def _check(self, follow_up: FollowUp) -> tuple[FollowUp | None, int]:
         """Send a patient's reminders. Return the new follow-up, and the number of days until its next check."""
         patient, today = follow_up.patient, self._charts.today()
+        is_current = await has_recent_block(self._session)
         patient_plans = await self._charts.open(self._requester, patient)
         plans = [
             plan
             for plan in patient_plans.plans
             if patient_plans.is_from(plan, self._session.identity, patient)
         ]
-        is_complete = MISSING_RECORDS not in patient_plans.chart.gaps
+        is_complete = is_current and MISSING_RECORDS not in patient_plans.chart.gaps
         result, proposals = replace(follow_up, awaited_record=b""), []
         if is_complete:
             proposals = await asyncio.to_thread(

@@ -29,6 +29,7 @@ from consilium.formats.fhir.values import parts as elements, text
 from consilium.gateway.workflows.exchange import treatment_steps
 from consilium.gateway.workflows.exchange.link_steps import record
 from consilium.gateway.workflows.exchange.turn import Turn
+from consilium.ingest.matching.catching_up import require_recent_block, require_repaired
 from consilium.ingest.matching.following_events import responsible_ids
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import own_lines, read_own_record
@@ -58,6 +59,8 @@ async def _finish(turn: Turn, ending: Ending, journal: IntakeJournal) -> None:
             turn.members.call(ending.member, messages.EndLink(other, account, ending.is_wrong))
         )
         is_told = len(turn.errors) == error_count
+    if not ending.is_applied:
+        await require_recent_block(turn.session)
     if (
         not ending.is_applied
         and half is not None
@@ -182,7 +185,8 @@ async def _own_decisions(
     for line in await own_lines(turn.session, account) if statement_ids else ():
         if line.record not in statement_ids or line.anchored_ms < since_ms or line.later is not None:
             continue
-        own_record = await read_own_record(turn.session, line.record)
+        if (own_record := await read_own_record(turn.session, line.record)) is None:
+            await require_repaired(turn.session, [line.record])
         if own_record is None or not (kind := decision_of(own_record.resource)):
             continue
         resource = own_record.resource

@@ -92,6 +92,7 @@ class Checker:
                 failure = refusal
         if failure is not None:
             raise failure
+        await self._reader.require_all_read(situation)
         anchored_checks = list(filter(situation.is_anchored, checks))
         for check in anchored_checks:
             if check.asks_access:

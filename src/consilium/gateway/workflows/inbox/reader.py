@@ -43,6 +43,7 @@ from consilium.gateway.workflows.inbox.related_records import RelatedRecords, co
 from consilium.gateway.workflows.inbox.roster import Roster
 from consilium.gateway.workflows.inbox.visibility import ANY_TYPE, roles_allow
 from consilium.ingest.matching import chart_summaries
+from consilium.ingest.matching.catching_up import require_repaired
 from consilium.ingest.matching.following_events import NEWS_MS_MAX
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
@@ -80,6 +81,10 @@ class Situation:
     """The date in the institution's own records. It is loaded only if the institution has critical limits."""
     related: RelatedRecords | None = None
     """Adds further records to `lines`. Without it, `lines` is the whole chart."""
+    is_node_behind: bool = False
+    """Whether the node lacked the block of a check when the records were listed."""
+    unread_ids: set[bytes] = field(default_factory=set)
+    """The recorded entries that a reader was allowed, but did not get."""
 
     def missed_ids(self, audience_key: str) -> set[bytes]:
         """Return the records that a follower could not read when they were new, from the last week that has any."""
@@ -307,6 +312,9 @@ class NoticeReader:
 
     async def _load_situation(self, patient: bytes, checks: Sequence[Check]) -> Situation:
         session = self._institution
+        # A quorum recovery can discard a check's block, so its time counts and not its height.
+        event_ms = max((check.queued_ms for check in checks if check.height), default=0)
+        is_node_behind = event_ms > 0 and await session.tip_ms() < event_ms
         accounts = (await self._gate.person(patient)).accounts
         # The queue is read first, so that a record is not missed while it moves to the ledger.
         queue = (
@@ -354,11 +362,18 @@ class NoticeReader:
                     postponed_bundles,
                     agreed_birth_date(day for summary in summaries if summary for day in summary.birth_dates),
                     related,
+                    is_node_behind,
                 )
 
         situation = await self._database.query(load)
         await related.add(_awaited_ids(situation) | _missed_ids_to_retry(situation))
         return situation
+
+    async def require_all_read(self, situation: Situation) -> None:
+        """Raise Refused `rpc.behind` or `vault.repairing` if the node has yet to fetch something that a check needs."""
+        if situation.is_node_behind:
+            raise Refused("rpc.behind", "the node does not have the block of a result yet")
+        await require_repaired(self._institution, sorted(situation.unread_ids))
 
     async def read(self, situation: Situation, audience: Audience) -> Reading | None:
         """Read what is new or has changed for an audience, or return None if nothing is."""
@@ -472,6 +487,7 @@ class NoticeReader:
             entries |= await self._charts.read_some(
                 requester, situation.patient, institution, lines, recorded_ids
             )
+            situation.unread_ids.update(recorded_ids.difference(entries))
         if situation.related is not None:
             await situation.related.add(named_order_ids(entries.values()))
         return entries

@@ -11,13 +11,11 @@ from consilium.client.documents.listings import parse_object
 from consilium.client.session import Session
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.contracts.people import identity
-from consilium.contracts.records import records, tombstones
 from consilium.database import Database
 from consilium.formats.fhir.display import mapping
 from consilium.formats.fhir.values import text
+from consilium.ingest.matching.catching_up import require_repaired
 from consilium.ingest.matching.reconciliation import OwnRecord, read_own_record
-from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import is_unanswered
 
 PEOPLE_MAX: Final = 16
 """How many of a letter's addressees or authors count."""
@@ -25,25 +23,13 @@ _LEDGER_ID: Final = re.compile(r"(?:Practitioner/|Organization/)?([0-9a-f]{32})"
 
 
 async def read_letter(session: Session, record_id: bytes) -> OwnRecord | None:
-    """Decrypt an own resource, or the listing of one that is too large. Raises Refused `rpc.*`."""
+    """Decrypt an own resource, or the listing of one that is too large. Raises Refused `rpc.*`, `vault.*`."""
     if (record := await read_own_record(session, record_id)) is None:
         record = await read_own_record(session, listing_id(record_id))
+        if record is None:
+            await require_repaired(session, [record_id, listing_id(record_id)])
         record = record and record._replace(resource=mapping(parse_object(record.raw).get("listing")))
     return record if record and record.resource else None
-
-
-async def is_missing(session: Session, record_id: bytes) -> bool:
-    """Return whether the vault lacks a record or its listing, although neither is erased. Raises Refused `rpc.*`."""
-    for record in await session.states(records.RECORDS, [record_id, listing_id(record_id)]):
-        try:
-            if record is not None and record.envelope != tombstones.BLANK:
-                await session.rpc.get_envelope(record.envelope)
-        except Refused as refusal:
-            if is_unanswered(refusal):
-                raise
-            if refusal.code == "vault.unknown":
-                return True
-    return False
 
 
 class Doctors:

@@ -34,7 +34,7 @@ from consilium.gateway.shared.core.requester import FhirRequester
 from consilium.gateway.workflows.letters import copies, releases
 from consilium.gateway.workflows.letters.arrivals import CORRECTION_KIND, NOTICE_KIND, WITHDRAWAL_KIND
 from consilium.gateway.workflows.letters.collector import RECENT_MS
-from consilium.gateway.workflows.letters.own_letters import Doctors, is_missing, read_letter
+from consilium.gateway.workflows.letters.own_letters import Doctors, read_letter
 from consilium.gateway.workflows.letters.withholdings import is_withheld, withholdings_of
 from consilium.gateway.workflows.referrals import access
 from consilium.gateway.workflows.referrals.effects import letters_to_peer
@@ -42,6 +42,7 @@ from consilium.gateway.workflows.referrals.own_records import versions_of
 from consilium.ingest.classification.classifier import label_classes
 from consilium.ingest.classification.imaging import security_labels
 from consilium.ingest.classification.institution_table import table_of
+from consilium.ingest.matching.catching_up import has_recent_block
 from consilium.ingest.matching.reconciliation import OwnRecord
 from consilium.ingest.validation.sender_addresses import DELETED
 from consilium.ledger.errors import Refused
@@ -57,8 +58,6 @@ UNCERTAIN_REPEAT_MS_MIN: Final = 1_000
 """A denial's conditions reach a custodian after its event. The pause before the next look grows with its age."""
 KEPT_MS: Final = 400 * DAY_MS
 """How long a withheld letter can be released. A released one stays longer, so that the desk can revoke it."""
-TIP_AGE_MS_MAX: Final = 120_000
-"""A node with an older newest block may be catching up after a restore, and lack a letter that the database has."""
 NAME_CHARS_MAX: Final = 200
 
 
@@ -111,7 +110,7 @@ class Refresher:
         )
 
     async def _refresh(self, letter: AddressedLetter) -> None:
-        is_behind = await self._session.tip_ms() < self._session.clock_ms - TIP_AGE_MS_MAX
+        is_behind = not await has_recent_block(self._session)
         look = await self._look(letter)
         if is_behind and (look.withdrawn_ids or not look.version):
             raise Refused("rpc.behind", "a letter seems to have ended, but the newest block is old")
@@ -119,15 +118,10 @@ class Refresher:
             await notifications.notify(self._session, letter.patient, representatives=False)
 
     async def _newest(self, patient: bytes, record_id: bytes) -> tuple[list[RecordLine], OwnRecord | None]:
-        """Return an own record's versions, and the newest one's content unless it is erased or withdrawn.
-
-        Raises Refused `gateway.records_missing` while the vault lacks that content, which a repair can bring back.
-        """
+        """Return an own record's versions, and the newest one's content unless it is erased or withdrawn."""
         (history, *_) = await versions_of(self._session, patient, [record_id]) or [[]]
         is_own = bool(history) and history[-1].author == self._session.identity and history[-1].visible
         record = await read_letter(self._session, history[-1].record) if is_own else None
-        if is_own and record is None and await is_missing(self._session, history[-1].record):
-            raise Refused("gateway.records_missing", "the vault lacks a letter")
         if record is None or record.resource.get("status") == "entered-in-error":
             return history, None
         return history, None if DELETED in parts(mapping(record.resource.get("meta")).get("tag")) else record

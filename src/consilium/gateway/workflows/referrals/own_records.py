@@ -19,6 +19,7 @@ from consilium.formats.fhir.referrals import (
     with_focus,
 )
 from consilium.gateway.shared.charts import listing
+from consilium.ingest.matching.catching_up import require_repaired
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.readers import reference_names
@@ -46,8 +47,10 @@ def addresses_of(resource_type: str, record_id: bytes, *source_names: str) -> tu
 
 
 async def read_own(session: Session, record_id: bytes) -> Content | None:
-    """Decrypt an own FHIR record with the author's key, or return None if that fails. Raises Refused `rpc.*`."""
-    if (record := await read_own_record(session, record_id)) is None or not record.resource:
+    """Decrypt an own FHIR record, or return None if that fails for good. Raises Refused `rpc.*` or `vault.*`."""
+    if (record := await read_own_record(session, record_id)) is None:
+        await require_repaired(session, [record_id])
+    if record is None or not record.resource:
         return None
     header = record.header
     own_name = f"{header.resource_type}/{header.resource_id}" if header.resource_id else ""

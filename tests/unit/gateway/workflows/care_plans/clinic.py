@@ -30,6 +30,8 @@ class Clinic:
     def __init__(self, database):
         self.database, self.gaps, self.deaths, self.read_count = database, [], {}, 0
         self.session = SimpleNamespace(identity=NORTH, rpc=None, clock_ms=0, state=mock.AsyncMock())
+        self.tip_age_ms = 0
+        self.session.tip_ms = mock.AsyncMock(side_effect=lambda: self.session.clock_ms - self.tip_age_ms)
         action = repeating(period=60, periodUnit="d", count=2) | {"code": [HBA1C]}
         self.plan = applied(definition_of(action)) | {"status": "active"}
         self.patient = {"resourceType": "Patient", "birthDate": "1970-01-01", "gender": "male"}

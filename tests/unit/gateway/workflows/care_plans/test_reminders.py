@@ -46,6 +46,13 @@ async def test_a_reminder_waits_for_the_chart_and_for_the_patients_node(clinic):
     assert await clinic.reminded_days([2, 3]) == [2]
 
 
+async def test_a_plan_stays_on_the_worklist_while_the_node_is_catching_up(clinic):
+    clinic.change(awaited_record=b"")
+    clinic.resources.remove(clinic.plan)
+    clinic.tip_age_ms = 3_600_000
+    assert (await clinic.recipients_on(0), clinic.followed_patients()) == ([], [ADA])
+
+
 async def test_reminders_end_with_a_death_an_erasure_or_the_plan(clinic):
     clinic.deaths = {ADA: "deceased"}
     assert await clinic.recipients_on(0) == []
