@@ -35,7 +35,9 @@ async def require_repaired(session: Session, record_ids: Sequence[bytes]) -> Non
 
     Call it with the records that did not open, before you treat them as unreadable.
     """
-    states = await session.states(records.RECORDS, record_ids) if record_ids else []
+    if not record_ids:
+        return
+    states = await session.states(records.RECORDS, record_ids)
     missing_ids = [
         record_id
         for record_id, record in zip(record_ids, states, strict=True)
