@@ -21,7 +21,11 @@ TIP_AGE_MS_MAX: Final = 120_000
 
 async def has_recent_block(session: Session) -> bool:
     """Return whether the node has the blocks that the database refers to. Ask before you read the state."""
-    return await session.tip_ms() >= session.clock_ms - TIP_AGE_MS_MAX
+    if await session.tip_ms() >= session.clock_ms - TIP_AGE_MS_MAX:
+        return True
+    status = await session.rpc.status()  # This machine's clock may be fast, and the node corrects for that.
+    now_ms: int = status.get("clock", {}).get("time_ms", session.clock_ms)
+    return int(status["tip_time_ms"]) >= now_ms - TIP_AGE_MS_MAX
 
 
 async def require_recent_block(session: Session) -> None:
@@ -30,19 +34,33 @@ async def require_recent_block(session: Session) -> None:
         raise Refused("rpc.behind", "the node's newest block is more than two minutes old")
 
 
-async def require_repaired(session: Session, record_ids: Sequence[bytes]) -> None:
-    """Raise Refused `vault.repairing` if the vault lacks one of these own records, and another node may have it.
-
-    Call it with the records that did not open, before you treat them as unreadable.
-    """
+async def repairing_among(session: Session, record_ids: Sequence[bytes]) -> set[bytes]:
+    """Return those of the own records that the vault lacks or has damaged, and that another node may still have."""
     if not record_ids:
-        return
+        return set()
     states = await session.states(records.RECORDS, record_ids)
     missing_ids = [
         record_id
         for record_id, record in zip(record_ids, states, strict=True)
-        if record is not None and record.author == session.identity and not await is_intact(session, record)
+        if record is not None and record.author == session.identity and await _needs_repair(session, record)
     ]
-    for durability in await durability_of(session.rpc, missing_ids):
-        if durability.status in (ANCHORED, DURABLE) and not durability.lost:
-            raise Refused("vault.repairing")
+    return {
+        bytes(durability.record)
+        for durability in await durability_of(session.rpc, missing_ids)
+        if durability.status in (ANCHORED, DURABLE) and not durability.lost
+    }
+
+
+async def require_repaired(session: Session, record_ids: Sequence[bytes]) -> None:
+    """Raise Refused `vault.repairing` unless records that did not open can count as unreadable for good."""
+    if await repairing_among(session, record_ids):
+        raise Refused("vault.repairing")
+
+
+async def _needs_repair(session: Session, record: records.Record) -> bool:
+    try:
+        return not await is_intact(session, record)
+    except Refused as refusal:
+        if refusal.code != "vault.damaged":
+            raise
+        return True

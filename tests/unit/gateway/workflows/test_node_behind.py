@@ -4,7 +4,7 @@ import json
 from contextlib import contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock, patch
+from unittest.mock import AsyncMock, Mock, PropertyMock, patch
 
 import pytest
 
@@ -13,6 +13,7 @@ from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.charts.scope import Scope
 from consilium.client.operations.records import records
 from consilium.client.rpc.durability import ANCHORED, RecordDurability
+from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL, PSYCHIATRY
 from consilium.database import (
     addressed_letters,
@@ -37,6 +38,7 @@ from consilium.gateway.workflows.inbox.checker import Checker
 from consilium.gateway.workflows.inbox.reader import NoticeReader
 from consilium.gateway.workflows.letters import arrivals, refresh
 from consilium.gateway.workflows.letters.collector import Collector
+from consilium.gateway.workflows.referrals import collector as referral_collector
 from consilium.gateway.workflows.referrals.refresh import Refresher as ReferralRefresher
 from consilium.ingest.matching import catching_up
 from consilium.ingest.matching.journal import IntakeJournal
@@ -45,6 +47,7 @@ from consilium.ingest.matching.tables import RECLASSIFICATIONS
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import DAY_MS, network
 from consilium.testkit.memory.rpc import NodeView
+from tests.support.jobs import failed_codes
 from tests.unit.gateway.workflows.inbox.fixtures import result
 
 pytestmark = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
@@ -351,3 +354,36 @@ async def test_the_undoing_of_a_wrong_link_waits_while_the_node_lacks_the_link(h
     with hospitals.without("block"), pytest.raises(Refused, match=r"rpc\.behind"):
         await undo_steps._finish(turn, Mock(is_told=True, is_applied=False), None)
     turn.change.assert_not_awaited()
+
+
+async def test_a_fast_clock_does_not_make_a_current_node_seem_behind(hospitals):
+    north = hospitals.north.session
+    status = await north.rpc.status() | {"clock": {"time_ms": north.clock_ms}}
+    with (
+        patch.object(Session, "clock_ms", PropertyMock(return_value=north.clock_ms + 300_000)),
+        patch.object(north.rpc, "status", AsyncMock(return_value=status)),
+    ):
+        assert await catching_up.has_recent_block(north)
+
+
+async def test_a_missing_record_does_not_hold_back_a_later_critical_result(hospitals):
+    north, journal = hospitals.north, IntakeJournal(hospitals.database)
+    job = referral_collector.Collector(north.session, journal, north.gate, lambda: None).events_job
+    await job.run_once()
+    await hospitals.write({"resourceType": "ServiceRequest"})
+    with hospitals.without("envelope"):
+        await job.run_once()
+        assert failed_codes(hospitals.database) == ["vault.repairing"]
+    await hospitals.write(result(datetime.fromtimestamp(north.session.clock_ms / 1_000, UTC), 7.1, "HH"))
+    await job.run_once()
+    assert failed_codes(hospitals.database) == ["vault.repairing"]
+    assert hospitals.transact(inbox.has_checks, hospitals.patient)
+
+
+async def test_a_wrong_link_returns_a_decision_that_does_not_open(hospitals):
+    (record_id,) = (await hospitals.write({"resourceType": "MedicationStatement"})).records
+    journal = Mock(recorded=Mock(return_value=[Mock(record=record_id, kind="MedicationStatement")]))
+    turn = Mock(session=hospitals.north.session, database=hospitals.database, judge=AsyncMock())
+    with hospitals.without("envelope"):
+        (item,) = await undo_steps._own_decisions(turn, hospitals.patient, 0, journal)
+    assert item.parts[0].title == undo_steps.UNREAD_DECISION

@@ -29,7 +29,7 @@ from consilium.formats.fhir.values import parts as elements, text
 from consilium.gateway.workflows.exchange import treatment_steps
 from consilium.gateway.workflows.exchange.link_steps import record
 from consilium.gateway.workflows.exchange.turn import Turn
-from consilium.ingest.matching.catching_up import require_recent_block, require_repaired
+from consilium.ingest.matching.catching_up import require_recent_block
 from consilium.ingest.matching.following_events import responsible_ids
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import own_lines, read_own_record
@@ -40,6 +40,9 @@ from consilium.ledger.errors import Refused
 
 LISTED_DAYS_MAX: Final = 30
 TITLE_CHARS_MAX: Final = 200
+UNREAD_DECISION: Final = (
+    "A record about a medicine could not be read, and may rest on another person's records"
+)
 END_NOTE: Final = msgspec.json.encode({"format": "consilium-ended-link", "version": 1})
 
 
@@ -186,8 +189,10 @@ async def _own_decisions(
         if line.record not in statement_ids or line.anchored_ms < since_ms or line.later is not None:
             continue
         if (own_record := await read_own_record(turn.session, line.record)) is None:
-            await require_repaired(turn.session, [line.record])
-        if own_record is None or not (kind := decision_of(own_record.resource)):
+            part = inbox.Part(UNREAD_DECISION, time_ms=line.anchored_ms)
+            items.append(inbox.Item(turn.account, line.record.hex(), "wrong-link", (part,)))
+            continue
+        if not (kind := decision_of(own_record.resource)):
             continue
         resource = own_record.resource
         is_named = not line.also and await turn.judge(partial(is_general, compartment_id=line.compartment))

@@ -92,8 +92,7 @@ class Checker:
                 failure = refusal
         if failure is not None:
             raise failure
-        await self._reader.require_all_read(situation)
-        anchored_checks = list(filter(situation.is_anchored, checks))
+        anchored_checks = list(filter(situation.is_anchored, await self._reader.complete_checks(situation)))
         for check in anchored_checks:
             if check.asks_access:
                 await self._reader.ask_for_access(situation, check.record)
@@ -112,7 +111,7 @@ class Checker:
         readings: Sequence[Reading],
         missed: Sequence[tuple[Check, int]],
     ) -> None:
-        """Store the readings. An unfinished check waits for its record to reach the ledger, or for a quorum."""
+        """Store the readings. An unfinished check waits for its record to reach the node, or for a quorum."""
         now_ms = self._clock_ms()
         with self._database.write() as transaction:
             for reading in readings:

@@ -43,7 +43,7 @@ from consilium.gateway.workflows.inbox.related_records import RelatedRecords, co
 from consilium.gateway.workflows.inbox.roster import Roster
 from consilium.gateway.workflows.inbox.visibility import ANY_TYPE, roles_allow
 from consilium.ingest.matching import chart_summaries
-from consilium.ingest.matching.catching_up import require_repaired
+from consilium.ingest.matching.catching_up import repairing_among
 from consilium.ingest.matching.following_events import NEWS_MS_MAX
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
@@ -369,11 +369,21 @@ class NoticeReader:
         await related.add(_awaited_ids(situation) | _missed_ids_to_retry(situation))
         return situation
 
-    async def require_all_read(self, situation: Situation) -> None:
-        """Raise Refused `rpc.behind` or `vault.repairing` if the node has yet to fetch something that a check needs."""
-        if situation.is_node_behind:
-            raise Refused("rpc.behind", "the node does not have the block of a result yet")
-        await require_repaired(self._institution, sorted(situation.unread_ids))
+    async def complete_checks(self, situation: Situation) -> list[Check]:
+        """Return the checks for which the node has no block or envelope left to fetch. Call this after `read`."""
+        record_ids = await repairing_among(self._institution, sorted(situation.unread_ids))
+        bundle_ids = {situation.lines[record_id].bundle for record_id in record_ids}
+
+        def is_waiting(check: Check) -> bool:
+            if check.height and situation.is_node_behind:
+                return True
+            line = situation.lines.get(check.record)
+            if line is not None and line.later is None:
+                return line.bundle in bundle_ids
+            # A check of corrections, or of an earlier version, may need any of the records.
+            return check.bundle in bundle_ids if check.bundle else bool(record_ids)
+
+        return [check for check in situation.checks if not is_waiting(check)]
 
     async def read(self, situation: Situation, audience: Audience) -> Reading | None:
         """Read what is new or has changed for an audience, or return None if nothing is."""

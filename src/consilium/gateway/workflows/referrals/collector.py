@@ -108,7 +108,8 @@ class Collector:
             find=self._find,
             apply=_store,
             patient_of=lambda event: event.subjects[0],
-            order_by=lambda event: event.subjects[0],
+            # A bundle can have a critical result, which must not wait behind an event that has failed.
+            order_by=lambda event: None if event.kind == records.COMPLETED.name else event.subjects[0],
             on_applied=on_change,
             starts_now=True,
             timeout_s=EVENT_TIMEOUT_S,
