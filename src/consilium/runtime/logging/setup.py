@@ -196,9 +196,8 @@ class _Handler(logging.Handler):
 def _hide_malformed_request(record: logging.LogRecord) -> bool:
     """Remove an HTTP parser's error. It quotes the URL or a header, which may have a patient's name or a token."""
     error = record.exc_info[1] if record.exc_info else None
-    if (
-        type(error).__module__ == "aiohttp.http_exceptions"
-    ):  # Importing aiohttp here would slow every command.
+    # Importing aiohttp here would slow every command. It wraps the error if it finds it in a request's body.
+    if type(error).__module__ == "aiohttp.http_exceptions" or type(error).__name__ == "RequestPayloadError":
         record.msg, record.args = "http.malformed_request: %s", (type(error).__name__,)
         record.exc_info = record.exc_text = None
     return True

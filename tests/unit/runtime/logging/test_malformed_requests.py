@@ -46,3 +46,20 @@ async def test_the_log_names_only_the_kind_of_error(log, start):
     await runner.cleanup()
     assert "http.malformed_request" in log.getvalue()
     assert "canary" not in log.getvalue().lower()
+
+
+async def test_a_damaged_body_that_no_handler_reads_leaves_no_traceback(log):
+    runner = web.AppRunner(web.Application(), access_log=None)
+    await runner.setup()
+    await web.TCPSite(runner, "127.0.0.1", 0).start()
+    reader, writer = await asyncio.open_connection(*runner.addresses[0])
+    writer.write(
+        b"POST /fhir HTTP/1.1\r\nHost: localhost\r\nContent-Encoding: gzip\r\nContent-Length: 12\r\n\r\n"
+    )
+    assert b" 404 " in await reader.readline()
+    writer.write(b"not gzip")
+    await reader.read()
+    writer.close()
+    await runner.cleanup()
+    assert "http.malformed_request" in log.getvalue()
+    assert "Traceback" not in log.getvalue()

@@ -162,11 +162,11 @@ class BundleProcessor:
         for name in ("ifNoneMatch", "ifModifiedSince", "ifMatch" if method == "POST" else "ifNoneExist"):
             if name in request:
                 raise _malformed(f"{path}.request.{name}", f"does not apply to {method}")
-        location, is_search, query = request.get("url", "").removeprefix(self._base).partition("?")
+        location, is_search, query = (request.get("url") or "").removeprefix(self._base).partition("?")
         resource_type, _, identifier = location.strip("/").partition("/")
         if resource_type not in definitions.resource_types() or (is_search and identifier):
             raise _malformed(f"{path}.request.url", "must be a resource type, `Type/id` or `Type?search`")
-        if isinstance(resource, dict) == (method == "DELETE"):
+        if not (resource is None if method == "DELETE" else isinstance(resource, dict)):
             raise _malformed(
                 f"{path}.resource", "must be absent" if method == "DELETE" else "must be a resource"
             )

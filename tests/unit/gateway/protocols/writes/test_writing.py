@@ -176,6 +176,11 @@ async def test_a_malformed_bundle_entry_is_refused(desk: Desk, kind: str) -> Non
         {"resource": desk.pulse()},
         {"request": asked},
         {"request": asked, "resource": {}},
+        {"request": {"method": "POST", "url": None}, "resource": desk.pulse()},
+        *(
+            {"request": {"method": "DELETE", "url": "Observation/1"}, "resource": value}
+            for value in ([], "", 7)
+        ),
     ]
     for method in (None, "DELETE", ["POST"], {"POST": 1}):
         odd.append({"request": {"method": method, "url": "Observation/1"}, "resource": desk.pulse()})
