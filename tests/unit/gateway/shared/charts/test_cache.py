@@ -70,6 +70,22 @@ async def test_concurrent_requests_share_one_access_decision(care: MemoryNetwork
     assert len(charts) == 0
 
 
+@pytest.mark.parametrize(("eviction_count", "expected_code"), [(4, "ok"), (99, "gateway.unreachable")])
+async def test_a_chart_opens_after_a_short_series_of_evictions(care, eviction_count, expected_code):
+    await record(care, care.petra)
+    await permit(care, care.petra)
+    charts, evictions = charts_of(care), iter(range(1, eviction_count + 1))
+    read = charts._read
+
+    async def read_during_eviction(*arguments):
+        if next(evictions, None):
+            charts.close_of(care.petra.identity)
+        return await read(*arguments)
+
+    with patch.object(charts, "_read", read_during_eviction):
+        assert await code_of(charts.open(FhirRequester(care.south), care.petra.identity)) == expected_code
+
+
 async def test_a_denial_does_not_reveal_whether_the_patient_or_records_exist(care: MemoryNetwork) -> None:
     """Nobody permitted anything: whether there are records, or a patient at all, makes no difference."""
     await record(care, care.petra)
