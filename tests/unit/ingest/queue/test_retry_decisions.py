@@ -33,7 +33,7 @@ WAITING = codes(
     recovery="unconfirmed",
     rpc="behind busy client_outdated forbidden_host internal no_quorum remote_error shutting_down slow_subscriber "
     "timeout too_many_subscriptions unauthorised unknown_method unreachable unsupported_media websocket_needed",
-    vault="behind damaged no_client no_room unavailable wrong_wallet",
+    vault="behind damaged no_client no_room repairing unavailable wrong_wallet",
 )
 FINAL = codes(
     custodian="bad_signature nothing_allowed release_too_large unlisted",

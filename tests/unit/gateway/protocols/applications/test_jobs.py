@@ -259,7 +259,7 @@ async def test_an_appointment_whose_update_has_failed_does_not_expire(work):
     work.database.prepare(appointments.SCHEMA)
     patient = work.database.patient_ref(ADA)
     with work.database.write() as transaction:
-        row = {"visit": ADA, "patient": patient, "status": "pending", "last_day": 1}
+        row = {"visit": ADA, "patient": patient, "status": "booked", "last_day": 1}
         transaction.insert(appointments.APPOINTMENTS, row | {"appointment": transaction.pack(patient, 0)})
     run, work.obstacle = work.gateway("visit.appointments"), AsyncMock(side_effect=KeyError)
     for row_count in (1, 0):
