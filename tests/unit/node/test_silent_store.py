@@ -34,11 +34,11 @@ def keep_envelopes_at(folder: NodeFolder, url: str) -> None:
     path.write_text(path.read_text("utf-8").replace("[s3]", section), "utf-8")
 
 
-async def put_at_last(rpc: RpcClient, envelope: bytes) -> bytes:
-    """The digest, once the store takes it: a request from before may still be given up meanwhile."""
+async def store_and_read(rpc: RpcClient, envelope: bytes) -> bytes:
+    """Store an envelope and read it back. A request from the outage can still time out, which fails either call."""
     while True:
         try:
-            return (await rpc.put_envelopes([envelope]))[0]
+            return await rpc.get_envelope((await rpc.put_envelopes([envelope]))[0])
         except Refused as refusal:
             if refusal.code != "vault.unavailable":
                 raise
@@ -82,4 +82,4 @@ async def test_the_status_reports_an_unavailable_object_store(
             store.dialect.silent = False
             while "problem" in (await rpc.status())["vault"]:  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
-            assert await rpc.get_envelope(await put_at_last(rpc, envelope)) == envelope
+            assert await store_and_read(rpc, envelope) == envelope
