@@ -287,6 +287,10 @@ async def test_a_critical_result_reaches_the_inbox_once_the_node_has_it(hospital
     with hospitals.without(missing_part):
         await job.run_once()
     assert hospitals.transact(inbox.has_checks, hospitals.patient)
+    await care.pass_time(8 * DAY_MS)  # The check of a failed import would have expired by now.
+    with hospitals.without(missing_part):
+        await job.run_once()
+    assert hospitals.transact(inbox.has_checks, hospitals.patient)
     entry = Entry(
         "Observation", record_id.hex(), "1", resource, b"", record_id, north.identity, north.clock_ms
     )

@@ -92,14 +92,15 @@ class Checker:
                 failure = refusal
         if failure is not None:
             raise failure
-        anchored_checks = list(filter(situation.is_anchored, await self._reader.complete_checks(situation)))
+        complete_checks = await self._reader.complete_checks(situation)
+        anchored_checks = list(filter(situation.is_anchored, complete_checks))
         for check in anchored_checks:
             if check.asks_access:
                 await self._reader.ask_for_access(situation, check.record)
         oldest_ms = self._clock_ms() - ANCHORING_MS_MAX
         finished_checks = [
             check
-            for check in checks
+            for check in complete_checks
             if check in anchored_checks or (check.record and check.queued_ms < oldest_ms)
         ]
         return finished_checks, list(missed_checks(situation, readings, self._clock_ms()))
