@@ -107,7 +107,7 @@ async def has_new_guardian(session: Session, claim: LinkedClaim) -> bool:
         await account_of(session, account), representation.GUARDIAN, session.clock_ms
     )
     if guardian_ids := {guardian.identity for guardian in guardians}:
-        async for entry in events_of(session.rpc, ("representation.appointed",), account):
+        async for entry in events_of(session.rpc, (representation.APPOINTED.name,), account):
             if entry.event.time_ms > claim.requested_ms and entry.event.subjects[1] in guardian_ids:
                 return True
     return False

@@ -68,11 +68,13 @@ class Arrivals:
             scope = await access.scope_for(session, notice.subject, notice.patient)
             for history in await versions_of(session, notice.patient, notice.records):
                 line = next(line for line in reversed(history) if line.record in notice.records)
-                if line.author == notice.member and line.visible and (is_withdrawal or scope.permits(line)):
+                is_accepted = (
+                    line.author == notice.member and line.visible and (is_withdrawal or scope.permits(line))
+                )
+                if is_accepted:
                     letters.append((history, line, line.compartment not in scope.general))
-                elif line.visible:
-                    continue
-                unsettled_ids.difference_update(version.record for version in history)
+                if is_accepted or not line.visible:
+                    unsettled_ids.difference_update(version.record for version in history)
         if unsettled_ids:
             notice.require_blocks(tip_ms)
         needs_name = bool(letters) and not is_withdrawal
