@@ -182,7 +182,7 @@ def put_bookmark(transaction: DatabaseTransaction, position: str) -> None:
 
 
 def listed(letters: Iterable[AddressedLetter], *, has_died: bool) -> list[AddressedLetter]:
-    """Return the letters that the desk and the portal list. A death ends them, although no event updates their rows."""
+    """Return the rows that reception and the portal list. After a death, they are shown as ended but not updated."""
     if has_died:
         letters = (replace(letter, state="ended") for letter in letters)
     return [letter for letter in letters if letter.needs_remedy]

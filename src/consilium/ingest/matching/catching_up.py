@@ -1,4 +1,4 @@
-"""Tell what is gone from what a node has yet to fetch, before a job makes a lasting change.
+"""Let jobs distinguish deleted data from data that their node has not fetched yet.
 
 After a restore or a resync, the database is ahead of the node. The node first lacks blocks, and then envelopes.
 """
@@ -35,7 +35,7 @@ async def require_recent_block(session: Session) -> None:
 
 
 async def repairing_among(session: Session, record_ids: Sequence[bytes]) -> set[bytes]:
-    """Return those of the own records that the vault lacks or has damaged, and that another node may still have."""
+    """Return the institution's records among these that are missing or damaged here, but may exist elsewhere."""
     if not record_ids:
         return set()
     states = await session.states(records.RECORDS, record_ids)
@@ -52,7 +52,7 @@ async def repairing_among(session: Session, record_ids: Sequence[bytes]) -> set[
 
 
 async def require_repaired(session: Session, record_ids: Sequence[bytes]) -> None:
-    """Raise Refused `vault.repairing` unless records that did not open can count as unreadable for good."""
+    """Raise Refused `vault.repairing` if a repair may still restore one of these unreadable records."""
     if await repairing_among(session, record_ids):
         raise Refused("vault.repairing")
 

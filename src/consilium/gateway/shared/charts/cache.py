@@ -38,7 +38,7 @@ from consilium.runtime.transient_errors import is_node_error
 MEMORY_BYTES_MAX: Final = 512 * 1024 * 1024
 PATIENTS_AT_ONCE: Final = 8
 OPEN_RETRY: Final = Retry(attempts=6, first_s=0.05, max_s=0.5)
-"""Moving a few misfiled records evicts a chart in several consecutive blocks, which the pauses let pass."""
+"""Moving a few misfiled records evicts a chart in several consecutive blocks, so the attempts are spread out."""
 
 _RequesterKey = tuple[bytes, str, bytes | None]
 _Key = tuple[_RequesterKey, bytes]

@@ -84,7 +84,7 @@ class Situation:
     is_node_behind: bool = False
     """Whether the node lacked the block of a check when the records were listed."""
     unread_ids: set[bytes] = field(default_factory=set)
-    """The recorded entries that a reader was allowed, but did not get."""
+    """The ids of the records that a reader was allowed to read, but that did not open."""
 
     def missed_ids(self, audience_key: str) -> set[bytes]:
         """Return the records that a follower could not read when they were new, from the last week that has any."""

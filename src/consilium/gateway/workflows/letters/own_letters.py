@@ -23,7 +23,10 @@ _LEDGER_ID: Final = re.compile(r"(?:Practitioner/|Organization/)?([0-9a-f]{32})"
 
 
 async def read_letter(session: Session, record_id: bytes) -> OwnRecord | None:
-    """Decrypt an own resource, or the listing of one that is too large. Raises Refused `rpc.*`, `vault.*`."""
+    """Decrypt one of the institution's resources, or its listing if it is too large.
+
+    Raises Refused `rpc.*` or `vault.*`.
+    """
     if (record := await read_own_record(session, record_id)) is None:
         record = await read_own_record(session, listing_id(record_id))
         if record is None:

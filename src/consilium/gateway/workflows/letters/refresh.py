@@ -70,8 +70,8 @@ class _LetterSnapshot(NamedTuple):
         withdrawn_ids: The records that the addressee could read, and that no longer hold.
         other_rows: The rows of its addressees whom the gateway can find, if this row is for the unknown ones.
         is_corrected: Whether the addressee must be told that one of its files has changed.
-        is_suspended: Whether it is a sensitive letter about a patient who is recorded as dead. That may be a mistake,
-            and the correction of a Patient record does not wake the letter.
+        is_suspended: Whether it is sensitive, and its patient is recorded as dead. The job then checks it daily,
+            because the correction of a mistaken death in a Patient record triggers no check.
     """
 
     letter: AddressedLetter
@@ -244,7 +244,7 @@ class Refresher:
     async def _parts_and_sensitivity(
         self, patient: bytes, line: RecordLine, record: OwnRecord
     ) -> tuple[Sequence[RecordLine], bool]:
-        """Return a letter with its files, and whether any of them is sensitive."""
+        """Return the records of a document and its files, and whether any of them is sensitive."""
         session = self._session
         general_ids = (await access.scope_for(session, session.identity, patient)).general
         lines, _ = await releases.parts_of(

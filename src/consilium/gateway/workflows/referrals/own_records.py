@@ -47,7 +47,10 @@ def addresses_of(resource_type: str, record_id: bytes, *source_names: str) -> tu
 
 
 async def read_own(session: Session, record_id: bytes) -> Content | None:
-    """Decrypt an own FHIR record, or return None if that fails for good. Raises Refused `rpc.*` or `vault.*`."""
+    """Decrypt one of the institution's FHIR records, or return None if it is permanently unreadable.
+
+    Raises Refused `rpc.*` or `vault.*`.
+    """
     if (record := await read_own_record(session, record_id)) is None:
         await require_repaired(session, [record_id])
     if record is None or not record.resource:
