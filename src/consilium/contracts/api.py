@@ -208,6 +208,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "withdraw_claim",
     ),
     "representation": (
+        "APPOINTED",
         "Account",
         "Appoint",
         "GUARDIAN",
