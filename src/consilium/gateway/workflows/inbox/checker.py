@@ -26,7 +26,7 @@ from consilium.ledger.errors import Refused
 PATIENTS_AT_ONCE: Final = 16
 CHECK_TIMEOUT_S: Final = 105.0
 STORE_TIMEOUT_S: Final = 5.0
-RETRY_S_MAX: Final = 60.0
+RETRY_MS_MAX: Final = 60_000
 ANCHORING_RETRY_MS_MAX: Final = 3_600_000
 ANCHORING_MS_MAX: Final = 7 * DAY_MS
 """A record that has not reached the ledger by then belongs to a failed import."""
@@ -60,7 +60,7 @@ class Checker:
             handle=self._check,
             items_at_once=PATIENTS_AT_ONCE,
             timeout_s=CHECK_TIMEOUT_S + STORE_TIMEOUT_S,
-            delay_s_max=RETRY_S_MAX,
+            delay_s_max=RETRY_MS_MAX / 1_000,
             pauses_in_outage=False,
         )
 
@@ -69,19 +69,19 @@ class Checker:
         readings: list[Reading] = []
         try:
             async with asyncio.timeout(CHECK_TIMEOUT_S), self._without_waiting():
-                finished_checks, missed = await self._read(checks[0].patient, checks, readings)
+                finished_checks, next_checks = await self._read(checks[0].patient, checks, readings)
         except Exception:
             if readings:
-                await self._database.run(self._finish, (), (), readings, ())
+                await self._database.run(self._finish, readings, (), ())
             raise
-        await self._database.run(self._finish, checks, finished_checks, readings, missed)
+        await self._database.run(self._finish, readings, finished_checks, next_checks)
 
     async def _read(
         self, patient: bytes, checks: Sequence[Check], readings: list[Reading]
     ) -> tuple[list[Check], list[tuple[Check, int]]]:
-        """Add each audience's reading. Return the finished checks, and those that `missed_checks` has made.
+        """Add each audience's reading. Return the finished checks, and the next ones with their due times.
 
-        One audience's failure spares the others.
+        One audience's failure spares the others. An unfinished check waits for the node, or for a quorum.
         """
         situation, failure = await self._reader.situation(patient, checks), None
         for audience in audiences_of(situation):
@@ -92,42 +92,44 @@ class Checker:
                 failure = refusal
         if failure is not None:
             raise failure
-        complete_checks = await self._reader.complete_checks(situation)
-        anchored_checks = list(filter(situation.is_anchored, complete_checks))
-        for check in anchored_checks:
-            if check.asks_access:
-                await self._reader.ask_for_access(situation, check.record)
-        oldest_ms = self._clock_ms() - ANCHORING_MS_MAX
-        finished_checks = [
-            check
-            for check in complete_checks
-            if check in anchored_checks or (check.record and check.queued_ms < oldest_ms)
-        ]
-        return finished_checks, list(missed_checks(situation, readings, self._clock_ms()))
+        repairing_ids, now_ms = await self._reader.repairing_ids(situation), self._clock_ms()
+        finished_checks, retries = [], []
+        for check in checks:
+            if situation.waits_for_node(check, repairing_ids):
+                retries.append(_retry(check, now_ms, RETRY_MS_MAX))
+            elif situation.is_anchored(check):
+                if check.asks_access:
+                    await self._reader.ask_for_access(situation, check.record)
+                finished_checks.append(check)
+            elif check.record and check.queued_ms < now_ms - ANCHORING_MS_MAX:
+                finished_checks.append(check)
+            else:
+                retries.append(_retry(check, now_ms, ANCHORING_RETRY_MS_MAX if check.record else RETRY_MS_MAX))
+        # A patient's checks run together, so one that is due at once would repeat the unfinished ones without a pause.
+        earliest_ms = min(now_ms + RETRY_MS_MAX, *(due_ms for _, due_ms in retries)) if retries else 0
+        missed = missed_checks(situation, readings, now_ms, repairing_ids)
+        return finished_checks, [*retries, *((check, max(due_ms, earliest_ms)) for check, due_ms in missed)]
 
     def _finish(
         self,
-        checks: Sequence[Check],
-        finished_checks: Sequence[Check],
         readings: Sequence[Reading],
-        missed: Sequence[tuple[Check, int]],
+        finished_checks: Sequence[Check],
+        next_checks: Sequence[tuple[Check, int]],
     ) -> None:
-        """Store the readings. An unfinished check waits for its record to reach the node, or for a quorum."""
         now_ms = self._clock_ms()
         with self._database.write() as transaction:
             for reading in readings:
                 Delivery(transaction, reading, self._review, now_ms).run()
-            for check in checks:
-                if check in finished_checks:
-                    inbox.finish_check(transaction, check)
-                else:
-                    delay_ms_max = ANCHORING_RETRY_MS_MAX if check.record else round(RETRY_S_MAX * 1_000)
-                    delay_ms = min(1_000 << min(check.attempts, 20), delay_ms_max)
-                    inbox.queue_check(
-                        transaction, replace(check, attempts=check.attempts + 1), now_ms + delay_ms
-                    )
-            for check, due_ms in missed:
+            for check in finished_checks:
+                inbox.finish_check(transaction, check)
+            for check, due_ms in next_checks:
                 inbox.queue_check(transaction, check, due_ms)
+
+
+def _retry(check: Check, now_ms: int, delay_ms_max: int) -> tuple[Check, int]:
+    """Return an unfinished check's next attempt and its due time."""
+    delay_ms = min(1_000 << min(check.attempts, 20), delay_ms_max)
+    return replace(check, attempts=check.attempts + 1), now_ms + delay_ms
 
 
 def _read_checks(transaction: DatabaseTransaction, rows: Sequence[sa.Row[Any]]) -> Sequence[Check]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from consilium.database.inbox import Check
@@ -16,20 +16,26 @@ MISSED_RECORDS_MAX: Final = 500
 
 
 def missed_checks(
-    situation: Situation, readings: Sequence[Reading], now_ms: int
+    situation: Situation, readings: Sequence[Reading], now_ms: int, repairing_ids: Collection[bytes]
 ) -> Iterator[tuple[Check, int]]:
-    """Yield a check and its due time for each follower that has missed records in the last seven days."""
+    """Yield a check and its due time for each follower that has missed records in the last seven days.
+
+    A record that is being repaired is not missed, because its own check still waits for it.
+    """
     readings_by_key = {reading.audience.key: reading for reading in readings}
     for audience in (audience for audience in audiences_of(situation) if audience.followers):
-        if check := _missed_check(situation, audience.key, readings_by_key.get(audience.key), now_ms):
+        reading = readings_by_key.get(audience.key)
+        if check := _missed_check(situation, audience.key, reading, now_ms, repairing_ids):
             yield check, check.queued_ms + NEWS_MS_MAX if check.missed_compartments else 0
 
 
 def _missed_check(
-    situation: Situation, audience_key: str, reading: Reading | None, now_ms: int
+    situation: Situation, audience_key: str, reading: Reading | None, now_ms: int, repairing_ids: Collection[bytes]
 ) -> Check | None:
     lines, record_ids, read_ids = situation.lines, situation.missed_ids(audience_key), set[bytes]()
     for new in reading.news if reading else ():
+        if new.line.record in repairing_ids:
+            continue
         is_read = reading is not None and new.line.record in reading.entries
         (read_ids if is_read else record_ids).update(new.new_versions)
     recent_lines = sorted(

@@ -96,6 +96,17 @@ class Situation:
             if record_id in self.lines and self.lines[record_id].anchored_ms > check.queued_ms - NEWS_MS_MAX
         }
 
+    def waits_for_node(self, check: Check, repairing_ids: Collection[bytes]) -> bool:
+        """Return whether the node has yet to fetch a block or an envelope that a check needs."""
+        if check.height and self.is_node_behind:
+            return True
+        bundle_ids = {self.lines[record_id].bundle for record_id in repairing_ids}
+        line = self.lines.get(check.record)
+        if line is not None and line.later is None:
+            return line.bundle in bundle_ids
+        # A check of corrections, or of an earlier version, may need any of the records.
+        return check.bundle in bundle_ids if check.bundle else bool(repairing_ids)
+
     def is_anchored(self, check: Check) -> bool:
         """Return whether a check's own record is complete or queued, or was erased. A request for access needs the
         ledger, and a search for changes needs every bundle.
@@ -369,21 +380,9 @@ class NoticeReader:
         await related.add(_awaited_ids(situation) | _missed_ids_to_retry(situation))
         return situation
 
-    async def complete_checks(self, situation: Situation) -> list[Check]:
-        """Return the checks for which the node has no block or envelope left to fetch. Call this after `read`."""
-        record_ids = await repairing_among(self._institution, sorted(situation.unread_ids))
-        bundle_ids = {situation.lines[record_id].bundle for record_id in record_ids}
-
-        def is_waiting(check: Check) -> bool:
-            if check.height and situation.is_node_behind:
-                return True
-            line = situation.lines.get(check.record)
-            if line is not None and line.later is None:
-                return line.bundle in bundle_ids
-            # A check of corrections, or of an earlier version, may need any of the records.
-            return check.bundle in bundle_ids if check.bundle else bool(record_ids)
-
-        return [check for check in situation.checks if not is_waiting(check)]
+    async def repairing_ids(self, situation: Situation) -> set[bytes]:
+        """Return the records that did not open because the node has yet to fetch them. Call this after `read`."""
+        return await repairing_among(self._institution, sorted(situation.unread_ids))
 
     async def read(self, situation: Situation, audience: Audience) -> Reading | None:
         """Read what is new or has changed for an audience, or return None if nothing is."""

@@ -49,7 +49,7 @@ def next_check(read_ids):
     reading = Reading(
         ADA, PRACTICE, audiences_of(situation)[0], lines, [GENERAL], new_records(lines, lines), {}, entries
     )
-    ((check, due_ms),) = missed_checks(situation, [reading], NOW_MS)
+    ((check, due_ms),) = missed_checks(situation, [reading], NOW_MS, ())
     return check, due_ms
 
 
