@@ -98,7 +98,15 @@ class SessionKeyManager:
 
     async def _find_or_create(self, practitioner: bytes, lasting_ms: int) -> Shift:
         async with self._locks[practitioner], locks.exclusive(self._database, "session-keys", practitioner):
-            return await self._find_usable_key(practitioner, lasting_ms) or await self._create(practitioner)
+            try:
+                return await self._find_usable_key(practitioner, lasting_ms) or await self._create(
+                    practitioner
+                )
+            except Refused as refusal:
+                if refusal.code != "transaction.expired":
+                    raise
+                # The first block after a long outage expires every transaction that was signed before it.
+                return await self._create(practitioner)
 
     async def _find_usable_key(self, practitioner: bytes, lasting_ms: int) -> Shift | None:
         for session_key in await self._database.query(self._store.shifts, practitioner):

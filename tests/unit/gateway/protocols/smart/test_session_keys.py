@@ -4,9 +4,11 @@ from functools import partial
 
 import pytest
 
+from consilium.client.operations.identity import sessions
 from consilium.gateway.protocols.smart.session_keys import stored_session
 from consilium.gateway.protocols.smart.store import Store
 from consilium.ingest.queue.pipeline import Recorders
+from consilium.ledger.errors import Refused
 
 pytestmark = pytest.mark.integration
 
@@ -34,6 +36,17 @@ async def test_a_gateway_stops_using_a_session_key_that_another_gateway_has_revo
             (await one.askers.asker(second)).session.wallet.signing.public for one in (north.smart, other)
         }
         assert len(keys - {old}) == len(keys) == 1
+
+
+async def test_a_login_succeeds_if_the_end_of_an_outage_expires_its_transaction(north, monkeypatch):
+    async def expire_once(*arguments):
+        monkeypatch.setattr(sessions, "begin", begin)
+        raise Refused("transaction.expired")
+
+    begin = sessions.begin
+    monkeypatch.setattr(sessions, "begin", expire_once)
+    assert "access_token" in await north.login()
+    assert sessions.begin is begin
 
 
 async def test_an_assertion_that_one_gateway_has_accepted_is_a_replay_at_another(database):
