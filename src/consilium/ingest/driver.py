@@ -25,6 +25,7 @@ from consilium.ingest import banned_writes
 from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.classification.table import Table
 from consilium.ingest.matching.arrivals import Deletion
+from consilium.ingest.matching.catching_up import require_blocks_of
 from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.corrected_details import report_replaced_corrections
 from consilium.ingest.matching.deduplication import RecordDeduplicator
@@ -159,10 +160,11 @@ class ImportDriver:
         await self._anchor(patient, secrets.token_bytes(32), changes, class_map)
 
     async def _read(self, record_ids: Sequence[bytes]) -> dict[bytes, bytes | None]:
-        """Return the content of the institution's own records, with None for those that cannot be read."""
+        """Return the content of the institution's own records, with None for the permanently unreadable ones."""
         read = partial(read_own_record, self._session)
         if None in (own_records := await in_parts(record_ids, read)):
             await wait_until_visible(self._session.rpc)  # Another process may have only just recorded one.
+            await require_blocks_of(self._session, record_ids)
             own_records = await in_parts(record_ids, read)
         return {
             record_id: own_record.raw if own_record is not None and own_record.resource else None

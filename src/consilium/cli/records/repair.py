@@ -163,7 +163,8 @@ def _show(result: Mapping[str, Any], console: Console) -> None:
             say(f"Patient {chart['patient']}: a repair applies no opt-out. Send it again if it still holds.")
         if chart["protected"]:
             say(
-                f"Patient {chart['patient']}: records skipped after a correction or an erasure: {chart['protected']}."
+                f"Patient {chart['patient']}: records skipped after a correction, an erasure or an unusable "
+                f"original: {chart['protected']}."
             )
     for patient in result["without_original"]:
         say(f"Patient {patient} has no original. Ask the source to send the chart again if it may be wrong.")

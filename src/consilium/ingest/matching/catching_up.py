@@ -34,6 +34,17 @@ async def require_recent_block(session: Session) -> None:
         raise Refused("rpc.behind", "the node's newest block is more than two minutes old")
 
 
+async def require_blocks_of(session: Session, record_ids: Sequence[bytes]) -> None:
+    """Raise Refused `rpc.behind` if the node lacks one of the journal's records, and may be catching up.
+
+    Unlike `require_recent_block`, this lets work continue in an outage.
+    """
+    if not record_ids or await has_recent_block(session):
+        return
+    if None in await session.states(records.RECORDS, record_ids):
+        raise Refused("rpc.behind", "the node does not have the block of a record yet")
+
+
 async def repairing_among(session: Session, record_ids: Sequence[bytes]) -> set[bytes]:
     """Return the institution's records among these that are missing or damaged here, but may exist elsewhere."""
     if not record_ids:

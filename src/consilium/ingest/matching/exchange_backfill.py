@@ -18,6 +18,7 @@ from consilium.database import care_relationships, following
 from consilium.database.exchange import registrations, schema, work
 from consilium.database.exchange.registrations import Registration
 from consilium.database.exchange.schema import SCHEMA
+from consilium.ingest.matching.catching_up import require_blocks_of
 from consilium.ingest.matching.exchange_events import VISIT_TYPES
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.journal import IntakeJournal
@@ -41,7 +42,7 @@ async def load_registration(session: Session, journal: IntakeJournal, account: b
     """Merge a chart's demographics and care into its registration, and return that, or None for an erased patient.
 
     This queues no work and asks for no search. It decrypts only the Patient records that the registration lacks, so a
-    new chart costs one listing of its records. Raises Refused `rpc.*` or `database.*`.
+    new chart costs one listing of its records. Raises Refused `rpc.*`, `vault.*` or `database.*`.
     """
     database = journal.database
 
@@ -54,6 +55,7 @@ async def load_registration(session: Session, journal: IntakeJournal, account: b
     if known.is_loaded:
         return known
     histories = await asyncio.to_thread(_histories, await _fingerprints(session, journal, account))
+    await require_blocks_of(session, [versions[-1].record for versions in histories])
     is_sensitive_by_record = await _sensitivity(session, account) if histories else {}
     patient_versions = await _patient_versions(session, known, histories, is_sensitive_by_record)
     care = [

@@ -19,6 +19,7 @@ from consilium.client.operations.network.history import RecordLine, in_parts, re
 from consilium.client.rpc import BEFORE_ALL, Cursor
 from consilium.client.session import Session
 from consilium.contracts.records import records
+from consilium.ingest.matching.catching_up import require_repaired
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
     RecordFingerprint,
@@ -68,14 +69,23 @@ class Reconciliation(NamedTuple):
     is_complete: bool = True
 
 
-async def read_own_record(session: Session, record_id: bytes) -> OwnRecord | None:
-    """Decrypt one of the institution's records, or return None if it cannot be read. Raises Refused `rpc.*`."""
+async def read_own_record(
+    session: Session, record_id: bytes, *, skips_missing: bool = False
+) -> OwnRecord | None:
+    """Decrypt one of the institution's records, or return None if it is permanently unreadable.
+
+    With `skips_missing`, the result is also None if the node has yet to fetch the record. The caller must then make no
+    lasting change that depends on the record. Raises Refused `rpc.*` or `vault.*`.
+    """
     record = await session.state(records.RECORDS, record_id)
     if record is None:
         return None
     try:
         decrypted_record = await open_own(session, record_id, record)
     except Refused as refusal:
+        if refusal.code == "vault.unknown" and not skips_missing:
+            await require_repaired(session, [record_id])
+            return await read_own_record(session, record_id, skips_missing=True)  # It may have just arrived.
         if refusal.code.startswith(_UNREADABLE):
             return None
         raise
@@ -91,12 +101,13 @@ async def read_own_record(session: Session, record_id: bytes) -> OwnRecord | Non
 
 
 async def read_versions(
-    session: Session, versions: Sequence[RecordFingerprint]
+    session: Session, versions: Sequence[RecordFingerprint], *, skips_missing: bool = False
 ) -> AsyncIterator[tuple[RecordFingerprint, OwnRecord | None]]:
-    """Yield each version with its decrypted record, or with None if the record cannot be read."""
+    """Yield each version with the result of `read_own_record`, and raise as that does."""
+    read = partial(read_own_record, session, skips_missing=skips_missing)
     for start in range(0, len(versions), READ_AT_ONCE_MAX):
         part = versions[start : start + READ_AT_ONCE_MAX]
-        own_records = await in_parts([version.record for version in part], partial(read_own_record, session))
+        own_records = await in_parts([version.record for version in part], read)
         for pair in zip(part, own_records, strict=True):
             yield pair
 
@@ -107,7 +118,7 @@ async def reconcile(
     """Fingerprint the institution's records in a chart if their journal entries are missing or incomplete.
 
     Raises:
-        Refused: `rpc.*` or `database.*`.
+        Refused: `rpc.*`, `vault.*` or `database.*`.
     """
     event_kinds = [records.COMPLETED.name]
     events = [event async for event in events_of(session.rpc, event_kinds, patient, after or BEFORE_ALL)]

@@ -166,7 +166,7 @@ class ChartPreview:
         try:
             while wanted_ids := self._wanted(changes := await asyncio.to_thread(compare)):
                 for record_id in wanted_ids:
-                    own_record = await read_own_record(self._session, record_id)
+                    own_record = await read_own_record(self._session, record_id, skips_missing=True)
                     self._contents[record_id] = own_record.raw if own_record and own_record.resource else None
         except Refused as refusal:
             if refusal.code != "bundle.condition_failed":

@@ -74,7 +74,7 @@ class StoredChart:
         self._general_id, _, _ = await general_compartment(session, self.patient)
         await asyncio.to_thread(self._list_records, index, noted_by_name)
         async for version, own_record in read_versions(
-            session, [record.version for record in self.records.values()]
+            session, [record.version for record in self.records.values()], skips_missing=True
         ):
             if own_record is None:
                 self.unread_ids.append(version.record)

@@ -34,6 +34,7 @@ from consilium.ingest.classification.links import SourcedResource
 from consilium.ingest.classification.scans import recognised_images, with_recognised_text
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.letters_notice import NOTICE_PERIOD_MS, has_standing_consent, notice_id
+from consilium.ingest.matching.catching_up import require_recent_block
 from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.reconciliation import OwnRecord, read_versions
@@ -94,11 +95,12 @@ async def plan_letters(
     class_map: ClassMap | None,
     read_file: ReadFile | None = None,
 ) -> LetterPlan:
-    """Screen the institution's restricted letters in a chart. Raises Refused `rpc.*` or `database.*`.
+    """Screen the institution's restricted letters in a chart. Raises Refused `rpc.*`, `vault.*` or `database.*`.
 
     With `read_file`, only the letters with that file change. The patient's notice was settled when it was queued.
     """
     await wait_until_visible(session.rpc)
+    await require_recent_block(session)
     lines = {line.record: line for line in await records_of(session.rpc, patient)}
     plan = LetterPlan(patient)
     if read_file is None and await has_standing_consent(session, patient):

@@ -8,6 +8,7 @@ from consilium.client.events import wait_until_visible
 from consilium.client.operations.network.history import records_of
 from consilium.client.session import Session
 from consilium.ingest.intake_classifier import ImportClassifier
+from consilium.ingest.matching.catching_up import require_recent_block
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
     Withdrawal,
@@ -35,9 +36,10 @@ async def plan_repair(
     """Compare the institution's records in a chart with a new conversion of their originals.
 
     Raises:
-        Refused: `rpc.*` or `database.*`.
+        Refused: `rpc.*`, `vault.*` or `database.*`.
     """
     await wait_until_visible(session.rpc)
+    await require_recent_block(session)
     lines = [line for line in await records_of(session.rpc, patient) if line.author == session.identity]
     positions = {line.record: position for position, line in enumerate(lines) if line.visible}
     fingerprinter = Fingerprinter(session.wallet.root, patient)
@@ -54,6 +56,7 @@ async def plan_repair(
     # An earlier repair may have given an original a second version, which holds the same message.
     first_versions = {original.source: original for original in reversed(originals)}
     originals = [original for original in originals if first_versions[original.source] is original]
+    unusable_sources = set()
     async for original, own_record in read_versions(session, originals):
         try:
             if own_record is None:
@@ -65,6 +68,7 @@ async def plan_repair(
             if not refusal.code.startswith(("bundle.", "vault.")):
                 raise
             plan.unreadable.append((original.record, refusal.code))
+            unusable_sources.add(original.source)
             continue
         classifier.remember(bundle, patient, prepared)
         await asyncio.to_thread(replay.add, prepared.payloads, bundle.entries, original.source)
@@ -73,6 +77,8 @@ async def plan_repair(
     converted = [
         version
         for versions in index.resources
+        # A later message may have kept details from an original that the replay lacks.
+        if unusable_sources.isdisjoint(version.source for version in versions)
         for version in versions[-1:]
         if version.record in positions and (version.source in sources or may_be_portal_note(version))
     ]

@@ -43,7 +43,7 @@ from consilium.gateway.shared.state.locks import exclusive
 from consilium.ingest.classification.imaging import security_labels
 from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.intake_classifier import ImportClassifier
-from consilium.ingest.matching.catching_up import has_recent_block, require_repaired
+from consilium.ingest.matching.catching_up import has_recent_block
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import read_own_record
@@ -267,8 +267,7 @@ class StudyRecorder:
     async def _newest_version(self, part: Part) -> Part | None:
         """Return a part with its newest record and that record's categories, or None if it has been withdrawn."""
         (record_id,) = await corrections.newest(self._session, [part.record])
-        if (record := await read_own_record(self._session, record_id)) is None:
-            await require_repaired(self._session, [record_id])
+        record = await read_own_record(self._session, record_id)
         if (
             record is None
             or record.resource.get("status") == "entered-in-error"

@@ -22,10 +22,10 @@ from consilium.formats.fhir.patient_details import is_deceased
 from consilium.gateway.shared.state.listed_work import ListedWork
 from consilium.ingest.interrupted_imports import settle_chart
 from consilium.ingest.matching import duplicates, patient_index, recorded_care
-from consilium.ingest.matching.catching_up import require_recent_block, require_repaired
+from consilium.ingest.matching.catching_up import require_recent_block
 from consilium.ingest.matching.fingerprints import parse
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.matching.reconciliation import own_lines, read_own_record, reconcile
+from consilium.ingest.matching.reconciliation import read_own_record, reconcile
 from consilium.ingest.queue.import_leases import import_lease
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
@@ -141,8 +141,6 @@ class IndexBackfill:
             reconciliation = await reconcile(session, journal, account)
             if reconciliation.missing:
                 await recorded_care.note_missing(session, journal, account, reconciliation.missing)
-        if not reconciliation.is_complete:
-            await require_repaired(session, [line.record for line in await own_lines(session, account)])
         await self._database.run(journal.note_compared, account)
 
     async def _check_vital_status(self, account: bytes) -> None:

@@ -188,7 +188,7 @@ async def _own_decisions(
     for line in await own_lines(turn.session, account) if statement_ids else ():
         if line.record not in statement_ids or line.anchored_ms < since_ms or line.later is not None:
             continue
-        if (own_record := await read_own_record(turn.session, line.record)) is None:
+        if (own_record := await read_own_record(turn.session, line.record, skips_missing=True)) is None:
             part = inbox.Part(UNREAD_DECISION, time_ms=line.anchored_ms)
             items.append(inbox.Item(turn.account, line.record.hex(), "wrong-link", (part,)))
             continue

@@ -104,7 +104,9 @@ class Checker:
             elif check.record and check.queued_ms < now_ms - ANCHORING_MS_MAX:
                 finished_checks.append(check)
             else:
-                retries.append(_retry(check, now_ms, ANCHORING_RETRY_MS_MAX if check.record else RETRY_MS_MAX))
+                retries.append(
+                    _retry(check, now_ms, ANCHORING_RETRY_MS_MAX if check.record else RETRY_MS_MAX)
+                )
         # A patient's checks run together, so one that is due at once would repeat the unfinished ones without a pause.
         earliest_ms = min(now_ms + RETRY_MS_MAX, *(due_ms for _, due_ms in retries)) if retries else 0
         missed = missed_checks(situation, readings, now_ms, repairing_ids)

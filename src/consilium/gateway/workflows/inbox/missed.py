@@ -30,7 +30,11 @@ def missed_checks(
 
 
 def _missed_check(
-    situation: Situation, audience_key: str, reading: Reading | None, now_ms: int, repairing_ids: Collection[bytes]
+    situation: Situation,
+    audience_key: str,
+    reading: Reading | None,
+    now_ms: int,
+    repairing_ids: Collection[bytes],
 ) -> Check | None:
     lines, record_ids, read_ids = situation.lines, situation.missed_ids(audience_key), set[bytes]()
     for new in reading.news if reading else ():

@@ -14,7 +14,6 @@ from consilium.contracts.people import identity
 from consilium.database import Database
 from consilium.formats.fhir.display import mapping
 from consilium.formats.fhir.values import text
-from consilium.ingest.matching.catching_up import require_repaired
 from consilium.ingest.matching.reconciliation import OwnRecord, read_own_record
 
 PEOPLE_MAX: Final = 16
@@ -29,8 +28,6 @@ async def read_letter(session: Session, record_id: bytes) -> OwnRecord | None:
     """
     if (record := await read_own_record(session, record_id)) is None:
         record = await read_own_record(session, listing_id(record_id))
-        if record is None:
-            await require_repaired(session, [record_id, listing_id(record_id)])
         record = record and record._replace(resource=mapping(parse_object(record.raw).get("listing")))
     return record if record and record.resource else None
 

@@ -19,7 +19,6 @@ from consilium.formats.fhir.referrals import (
     with_focus,
 )
 from consilium.gateway.shared.charts import listing
-from consilium.ingest.matching.catching_up import require_repaired
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.readers import reference_names
@@ -51,8 +50,7 @@ async def read_own(session: Session, record_id: bytes) -> Content | None:
 
     Raises Refused `rpc.*` or `vault.*`.
     """
-    if (record := await read_own_record(session, record_id)) is None:
-        await require_repaired(session, [record_id])
+    record = await read_own_record(session, record_id)
     if record is None or not record.resource:
         return None
     header = record.header

@@ -18,7 +18,8 @@ from consilium.formats.fhir.values import parts
 from consilium.gateway.protocols.writes.doubtful import sender_in
 from consilium.gateway.protocols.writes.sender_ids import identifier_names
 from consilium.gateway.protocols.writes.store import OWN_ID, Name, WriteStore
-from consilium.ingest.matching.fingerprints import is_address, parse
+from consilium.ingest.matching.catching_up import require_blocks_of
+from consilium.ingest.matching.fingerprints import RecordFingerprint, is_address, parse
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.moved_copies import facts_of
 from consilium.ingest.matching.reconciliation import own_lines, read_own_record
@@ -66,6 +67,7 @@ async def still_needed(
     )
     if is_checked:
         return kept_changes
+    versions = await _recorded_versions(session, database, review_item)
     if await _has_later_version(session, kept_changes):
         raise Overtaken(f"a record that this request changes has been changed since. {_ADVICE}")
     # A resource with a known id continues its earlier version, so it cannot be doubled.
@@ -73,7 +75,7 @@ async def still_needed(
     if any(not later_names.isdisjoint(identifiers[position]) for position in unnamed):
         raise Overtaken(f"the sender has since written a record with the same identifier. {_ADVICE}")
     await _require_no_repetition(
-        session, database, review_item, [resources[position] for position in unnamed]
+        session, versions, review_item, [resources[position] for position in unnamed]
     )
     return kept_changes
 
@@ -91,15 +93,27 @@ async def require_no_later_import(
     }
     if not untimed or (account := _account_of(review_item)) is None:
         return
+    versions = await _recorded_versions(session, database, review_item)
     lines = await own_lines(session, account)
     later_ids = {line.record for line in lines if line.anchored_ms > review_item.held_ms and not line.later}
-    for version in await asyncio.to_thread(lambda: IntakeJournal(database).recorded(account)):
+    for version in versions:
         if version.record in later_ids and version.reference in untimed:
             record = await read_own_record(session, version.record)
             if record and facts_of(record.resource) != facts_of(untimed[version.reference]):
                 raise Overtaken(
                     f"the chart has since received another version of {version.reference}. {_ADVICE}"
                 )
+
+
+async def _recorded_versions(
+    session: Session, database: Database, review_item: Item
+) -> list[RecordFingerprint]:
+    """Return the journal's records in an item's chart. Raises Refused `rpc.behind` if the node has yet to fetch one."""
+    if (account := _account_of(review_item)) is None:
+        return []
+    versions = await asyncio.to_thread(lambda: IntakeJournal(database).recorded(account))
+    await require_blocks_of(session, [version.record for version in versions if version.record])
+    return versions
 
 
 def _account_of(review_item: Item) -> bytes | None:
@@ -132,13 +146,15 @@ async def _has_later_version(session: Session, changes: Sequence[Change]) -> boo
 
 
 async def _require_no_repetition(
-    session: Session, database: Database, review_item: Item, resources: Sequence[Mapping[str, Any]]
+    session: Session,
+    versions: Sequence[RecordFingerprint],
+    review_item: Item,
+    resources: Sequence[Mapping[str, Any]],
 ) -> None:
     """Raise Overtaken if the item's chart may have received the facts of any of these resources since it was held."""
     if not resources or (account := _account_of(review_item)) is None:
         return
     resource_types = {resource.get("resourceType") for resource in resources}
-    versions = await asyncio.to_thread(lambda: IntakeJournal(database).recorded(account))
     other_ids = {
         version.record for version in versions if version.kind and version.kind not in resource_types
     }

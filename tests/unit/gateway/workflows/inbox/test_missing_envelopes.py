@@ -30,7 +30,9 @@ class RestoredPractice(Practice):
 
     async def read_some(self, *arguments):
         entries = await super().read_some(*arguments)
-        return {key: entry for key, entry in entries.items() if self.is_repaired or entry.resource == SPECIMEN}
+        return {
+            key: entry for key, entry in entries.items() if self.is_repaired or entry.resource == SPECIMEN
+        }
 
     async def repairing_ids(self, situation):
         return situation.unread_ids

@@ -1,0 +1,145 @@
+"""After a restore, nothing changes a chart on the strength of a record that the node has yet to fetch."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from unittest.mock import AsyncMock, Mock, patch
+
+import pytest
+
+from consilium.client.rpc.durability import ANCHORED, RecordDurability
+from consilium.contracts.records import records
+from consilium.database.exchange.schema import REGISTRATIONS
+from consilium.gateway.workflows.review import later_writes
+from consilium.ingest.matching import catching_up
+from consilium.ingest.matching.exchange_backfill import load_registration
+from consilium.ingest.matching.reconciliation import read_own_record
+from consilium.ledger.errors import Refused
+from tests.unit.ingest.correction_cases import PENICILLIN, adt
+from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
+from tests.unit.ingest.sources import NORA, Sources, observation
+from tests.unit.ingest.test_repair import current_facts, repair, send
+from tests.unit.ingest.test_stored_letters import confidentiality, general_letters, letter, reclassify
+
+pytestmark = pytest.mark.integration
+
+BARE_PENICILLIN = "AL1|1|DA|7980^Penicillin G^RXNORM"
+REPAIRING = r"vault\.repairing"
+
+
+@pytest.fixture
+async def sources(opened):
+    async with opened() as hospital:
+        yield Sources(hospital)
+
+
+@asynccontextmanager
+async def without(sources, record_ids, *, is_lost=False):
+    """Remove some envelopes from the node. Yield an event that is set once somebody has asked who has them."""
+    session, has_asked = sources.session, asyncio.Event()
+    digests = {record.envelope for record in await session.states(records.RECORDS, record_ids)}
+    get_envelope = session.rpc.get_envelope
+
+    async def remaining_envelope(digest):
+        if digest in digests:
+            raise Refused("vault.unknown")
+        return await get_envelope(digest)
+
+    async def durability_of(rpc, missing_ids):
+        has_asked.set()
+        return [RecordDurability(record_id, ANCHORED, 0, 2, is_lost) for record_id in missing_ids]
+
+    with (
+        patch.object(session.rpc, "get_envelope", remaining_envelope),
+        patch.object(catching_up, "durability_of", durability_of),
+    ):
+        yield has_asked
+
+
+async def record_ids(sources, kind):
+    return [line.record for line, _ in await sources.chart(kind)]
+
+
+async def criticalities(sources):
+    return [resource.get("criticality") for _, resource in await sources.chart("AllergyIntolerance")]
+
+
+async def test_a_routine_update_waits_and_keeps_a_reaction_and_a_death(sources):
+    await send(sources, "mllp", adt(1, PENICILLIN, death="20260309|Y"))
+    facts = await current_facts(sources)
+    async with without(sources, [line.record for line in await sources.lines()]) as has_asked:
+        await sources.mllp(adt(2, BARE_PENICILLIN))
+        await has_asked.wait()
+    assert (await criticalities(sources), await current_facts(sources)) == (["high"], facts)
+    assert facts["death"]
+
+
+async def test_an_update_does_not_wait_for_a_record_that_no_node_has(sources):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    async with without(sources, await record_ids(sources, "AllergyIntolerance"), is_lost=True):
+        await send(sources, "mllp", adt(2, BARE_PENICILLIN))
+        assert await criticalities(sources) == [None]
+
+
+async def test_a_record_opens_if_its_repair_ends_during_the_read(sources):
+    await sources.rest(NORA)
+    (record_id,) = await record_ids(sources, "Patient")
+    rpc = sources.session.rpc
+    envelope = await rpc.get_envelope((await sources.session.state(records.RECORDS, record_id)).envelope)
+    with patch.object(rpc, "get_envelope", side_effect=[Refused("vault.unknown"), envelope, envelope]):
+        assert (await read_own_record(sources.session, record_id)).resource["birthDate"] == NORA["birthDate"]
+
+
+async def test_a_letter_is_not_reclassified_without_its_author(sources):
+    department = {"resourceType": "Organization", "id": "ward", "name": "Department of Psychiatry"}
+    await sources.rest(
+        NORA, department, letter("one", "Stop ramipril.", author=[{"reference": "Organization/ward"}])
+    )
+    async with without(sources, await record_ids(sources, "Organization")):
+        with pytest.raises(Refused, match=REPAIRING):
+            await reclassify(sources, "apply")
+    assert await general_letters(sources) == set()
+
+
+async def test_a_confidential_patient_stays_hidden_from_the_exchange(sources):
+    await sources.rest(NORA | {"meta": confidentiality("R")})
+    patient_ids = await record_ids(sources, "Patient")
+    with sources.database.write() as transaction:
+        transaction.execute(REGISTRATIONS.delete())
+    async with without(sources, patient_ids):
+        with pytest.raises(Refused, match=REPAIRING):
+            await load_registration(sources.session, sources.journal, sources.account())
+    assert (await load_registration(sources.session, sources.journal, sources.account())).is_hidden
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_a_repair_keeps_the_details_from_a_missing_original(sources, is_lost):
+    await send(sources, "mllp", adt(1, PENICILLIN), adt(2, "AL1|1|DA|7980^Penicillin G^RXNORM||Rash"))
+    first_id = next(
+        version.record for version in sources.journal.recorded(sources.account()) if version.is_original
+    )
+    async with without(sources, [first_id], is_lost=is_lost):
+        if is_lost:
+            assert (await repair(sources)).unreadable == [(first_id, "vault.unknown")]
+        else:
+            with pytest.raises(Refused, match=REPAIRING):
+                await repair(sources)
+    assert await criticalities(sources) == ["high"]
+
+
+async def test_a_replay_waits_for_the_later_writes(sources):
+    await sources.rest(NORA, observation("pulse", 60))
+    session, pulse_ids = sources.session, await record_ids(sources, "Observation")
+    item = Mock(held_ms=0, description=Mock(assigned=sources.account()))
+    versions = await later_writes._recorded_versions(session, sources.database, item)
+    async with without(sources, pulse_ids):
+        with pytest.raises(Refused, match=REPAIRING):
+            await later_writes._require_no_repetition(session, versions, item, [observation("again", 60)])
+    with patch.object(catching_up, "has_recent_block", AsyncMock(return_value=False)):
+        assert (
+            await later_writes._recorded_versions(session, sources.database, item) == versions
+        )  # An outage.
+        with (
+            patch.object(type(session), "states", AsyncMock(return_value=[None])),
+            pytest.raises(Refused, match=r"rpc\.behind"),
+        ):
+            await later_writes._recorded_versions(session, sources.database, item)
