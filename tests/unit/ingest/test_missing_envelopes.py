@@ -1,22 +1,26 @@
 """After a restore, nothing changes a chart on the strength of a record that the node has yet to fetch."""
 
 import asyncio
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
 from consilium.client.rpc.durability import ANCHORED, RecordDurability
 from consilium.contracts.records import records
+from consilium.database import recorded_deaths
 from consilium.database.exchange.schema import REGISTRATIONS
+from consilium.gateway.shared.queued.notices import QueuedNotices, _Waiting
+from consilium.gateway.shared.queued.previews import Previews
 from consilium.gateway.workflows.review import later_writes
 from consilium.ingest.matching import catching_up
 from consilium.ingest.matching.exchange_backfill import load_registration
 from consilium.ingest.matching.reconciliation import read_own_record
+from consilium.ingest.queue import leases, pending_parts, pipeline
 from consilium.ledger.errors import Refused
-from tests.unit.ingest.correction_cases import PENICILLIN, adt
+from tests.unit.ingest.correction_cases import PENICILLIN, adt, potassium
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
-from tests.unit.ingest.sources import NORA, Sources, observation
+from tests.unit.ingest.sources import NORA, Sources, observation, person
 from tests.unit.ingest.test_repair import current_facts, repair, send
 from tests.unit.ingest.test_stored_letters import confidentiality, general_letters, letter, reclassify
 
@@ -71,6 +75,43 @@ async def test_a_routine_update_waits_and_keeps_a_reaction_and_a_death(sources):
         await has_asked.wait()
     assert (await criticalities(sources), await current_facts(sources)) == (["high"], facts)
     assert facts["death"]
+
+
+async def test_the_preview_of_waiting_updates_does_not_end_a_death(sources):
+    await send(sources, "mllp", adt(1, death="20260309|Y"))
+    account, previews = sources.account(), Previews(sources.session, sources.journal)
+    notices = QueuedNotices(
+        sources.session, sources.journal, previews, Mock(repeatable_work=nullcontext), None
+    )
+    async with without(sources, await record_ids(sources, "Patient")) as has_asked:
+        for hour, family_name in ((2, "Gale"), (3, "Gale-Marsh")):
+            await sources.mllp(adt(hour).replace("Gale^", f"{family_name}^"))
+            await has_asked.wait()
+            await notices._handle(_Waiting(account, 0))
+            with sources.database.read() as transaction:
+                assert recorded_deaths.among(transaction, [account])
+
+
+async def test_waiting_patients_with_critical_results_leave_the_slots_to_the_others(opened, monkeypatch):
+    def about(number, message):
+        return message.replace("A-100-77", f"A-{number}-77").replace("Gale^", f"{chr(64 + number) * 5}^")
+
+    monkeypatch.setattr(pipeline, "CONCURRENT_PATIENTS_MAX", 2)
+    monkeypatch.setattr(leases, "UNSORTED_MAX", 0)
+    async with opened() as hospital:
+        sources, waiting_numbers = Sources(hospital), (1, 2, 3, 4)
+        await send(sources, "mllp", *(about(number, adt(1, PENICILLIN)) for number in (*waiting_numbers, 9)))
+        lines = [line for number in waiting_numbers for line in await sources.lines(person(str(number)))]
+        async with without(sources, [line.record for line in lines]) as has_asked:
+            for number in waiting_numbers:
+                critical_result = potassium(3, 7.9, numbers=f"|K{number}").replace("mmol/L||", "mmol/L||HH")
+                await sources.mllp(about(number, adt(2, BARE_PENICILLIN)), about(number, critical_result))
+            await has_asked.wait()
+            await sources.mllp(about(9, potassium(3, 4.1)))
+            account = sources.account(person("9"))
+            while await sources.database.query(pending_parts.number_range, sources.database, account):
+                await hospital.care.tick()
+            assert pending_parts.number_range(sources.database, sources.account(person("1")))
 
 
 async def test_an_update_does_not_wait_for_a_record_that_no_node_has(sources):

@@ -91,7 +91,9 @@ async def _queue_all(
                 *(queue_registration(session, journal, account) for account in batch), return_exceptions=True
             )
             for account, error in zip(batch, errors, strict=True):
-                if isinstance(error, Refused) and not is_transient_error(error):
+                if isinstance(error, Refused) and (
+                    error.code == "vault.repairing" or not is_transient_error(error)
+                ):
                     report.note(f"The account {account.hex()} was skipped: {error.words}")
                     failed_count += 1
                 elif error is not None:

@@ -517,8 +517,9 @@ class IngestionPipeline:
             until_ms = wall_ms() + TRY_AGAIN_MS
             with contextlib.suppress(Refused):
                 await self._database.write_grouped(self.leases.postpone, patient, until_ms)
-            # Holding the slot limits the request rate while the network is down.
-            await asyncio.sleep(TRY_AGAIN_MS / 1000)
+            # Holding the slot limits the request rate while the network is down. A repair concerns one patient.
+            if refusal.code != "vault.repairing":
+                await asyncio.sleep(TRY_AGAIN_MS / 1000)
         finally:
             self._busy_patients.discard(patient)
             self.work_available.set()

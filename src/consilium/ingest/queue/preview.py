@@ -304,7 +304,12 @@ class ChartPreview:
         self._duplicate_ids |= changes.same
         self._classifier.remember_served_ids(self._patient, changes)
         self._extend([*changes.observed, *changes.fingerprints])
-        care = care_events.followed_versions(changes, self._journal.database.config)
+        # A version may lack what it would keep from an unread one, such as a death, so only the import notes it.
+        care = [
+            version
+            for version in care_events.followed_versions(changes, self._journal.database.config)
+            if all(self._contents.get(earlier.record, b"") is not None for earlier in version.earlier)
+        ]
         return PreviewedRun(last_part.number, last_part.share.recorder, versions, targets, care)
 
 
