@@ -75,7 +75,13 @@ def _waiting_readers(world: World, referral: Referral, hospital: str) -> list[st
     only at their daily look, and they may also take that long after a vetoed death.
     """
     item, now_ms = referral.notice.item, world.model.now_ms()
-    if not (readers := _readers(world, hospital, item)):
+    peer = item.author if hospital == referral.notice.recipient else referral.notice.recipient
+    # The other party tells nothing to a hospital that is blocked in an account that it has merged with this one.
+    is_silenced = any(
+        world.model.is_blocked(account, hospital) is not False
+        for account in world.model.other_accounts(item.patient, peer)
+    )
+    if is_silenced or not (readers := _readers(world, hospital, item)):
         referral.access_times_ms.pop(hospital, None)
         return []
     accounts = {item.patient, *world.model.other_accounts(item.patient, hospital)}
