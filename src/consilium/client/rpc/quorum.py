@@ -89,6 +89,12 @@ def outage_since_ms() -> int | None:
     return None if quorum is None else quorum.outage_since_ms
 
 
+async def check_for_outage() -> None:
+    """Update `outage_since_ms` in a request that may have waited since it began."""
+    if (quorum := _current.get()) is not None:
+        await quorum.check()
+
+
 def require_quorum() -> None:
     """Raise Refused `rpc.no_quorum` if `outage_since_ms` knows of an outage."""
     if outage_since_ms() is not None:

@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from consilium.client.linking.person import accounts_of
+from consilium.client.rpc.quorum import check_for_outage
 from consilium.contracts.access.emergency import EMERGENCY_PURPOSE
 from consilium.contracts.kernel.purposes import covers
 from consilium.formats.fhir.values import parts
@@ -87,6 +88,7 @@ async def open_other_accounts(
 
     async def visit(account: bytes) -> list[bytes] | None:
         if account != patient:
+            await check_for_outage()  # Otherwise each account would wait for an outage that has just begun.
             try:
                 if await gate.hidden_patients(requester, [account]):
                     return None
