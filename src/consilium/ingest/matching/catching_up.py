@@ -55,9 +55,15 @@ async def repairing_among(session: Session, record_ids: Sequence[bytes]) -> set[
         for record_id, record in zip(record_ids, states, strict=True)
         if record is not None and record.author == session.identity and await _needs_repair(session, record)
     ]
+    try:
+        durabilities = await durability_of(session.rpc, missing_ids)
+    except Refused as refusal:
+        if refusal.code != "rpc.unknown_method":
+            raise
+        return set()  # Such a node, like the test kit's, fetches no envelopes.
     return {
         bytes(durability.record)
-        for durability in await durability_of(session.rpc, missing_ids)
+        for durability in durabilities
         if durability.status in (ANCHORED, DURABLE) and not durability.lost
     }
 
