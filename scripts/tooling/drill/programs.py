@@ -29,6 +29,8 @@ def install_older(folder: Path) -> bool:
         with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar_file:
             tar_file.extractall(folder / "older", filter="tar")
         source = folder / "older" / "src"
+        # That release's LevelDB binding has no wheel for this Python, so it gets the fork.
+        (source / "plyvel.py").write_text("from plyvel_next import *\n")
         for package in (source / "consilium").iterdir():  # once, and not by each node
             if package.is_dir():
                 compileall.compile_dir(package.resolve(), quiet=2)
