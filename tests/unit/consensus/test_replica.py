@@ -422,3 +422,9 @@ def test_decided_headers_carry_the_chain_id_of_the_context() -> None:
     entry = council.seats[0].chain.entries[1]
     assert entry.header.chain_id == CHAIN_ID
     assert prepared(BLOCK, 0).block == BLOCK
+
+
+def test_an_observer_that_reaches_a_vote_halts() -> None:
+    observer = Replica(None, CONTEXT, None, ReplicaConfig())
+    with pytest.raises(InvariantBroken, match="observer"):
+        _ = observer._signing_key

@@ -601,6 +601,16 @@ async def test_the_tick_drops_expired_transactions_resends_batches_and_detects_c
     assert machine.of(Censored)[0] == Censored(lost.digest)
 
 
+async def test_the_tick_batches_a_transaction_that_nobody_has_announced(four: ChainHarness) -> None:
+    node, _ = scripted(four, index=1)
+    async with running(node):
+        node.mempool.admit(four.transaction(four.wallets[0]), START_MS)
+        await asyncio.sleep(2 * drivers.SEAL_DELAY_S_MAX)
+        assert node.outlet.sent(Kind.BATCH) == []
+        node.driver.tick()
+        await until(lambda: node.outlet.sent(Kind.BATCH))
+
+
 async def test_censorship_is_detected_by_height_however_fast_blocks_are_committed(four: ChainHarness) -> None:
     """Nobody's clock strikes here: demands of those who looked once a second would not meet within a few heights."""
     node, machine = scripted(four, index=1)
