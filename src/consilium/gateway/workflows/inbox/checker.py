@@ -107,7 +107,7 @@ class Checker:
                 retries.append(
                     _retry(check, now_ms, ANCHORING_RETRY_MS_MAX if check.record else RETRY_MS_MAX)
                 )
-        # A patient's checks run together, so one that is due at once would repeat the unfinished ones without a pause.
+        # A patient's checks run together, so one that is due now would repeat the unfinished ones without a pause.
         earliest_ms = min(now_ms + RETRY_MS_MAX, *(due_ms for _, due_ms in retries)) if retries else 0
         missed = missed_checks(situation, readings, now_ms, repairing_ids)
         return finished_checks, [*retries, *((check, max(due_ms, earliest_ms)) for check, due_ms in missed)]
