@@ -352,8 +352,9 @@ def test_a_failed_sync_is_fatal_and_never_retried(
     assert len(asked) == 1
 
 
+@pytest.mark.parametrize("ring_slots", [RING_SLOTS, 1], ids=["as released", "smaller than the write buffer"])
 def test_a_new_folder_is_durable_before_any_vote_is_saved(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ring_slots: int
 ) -> None:
     """What is synced when it is synced: each file at its full size, then the folder and the one above it."""
     synced: list[tuple[str, int]] = []
@@ -367,9 +368,10 @@ def test_a_new_folder_is_durable_before_any_vote_is_saved(
     if not Path("/proc/self/fd").is_dir():
         pytest.skip("this system does not name the files that are open")
     monkeypatch.setattr("os.fsync", watching)
+    monkeypatch.setattr(promise, "RING_SLOTS", ring_slots)
     store = PromiseStore(tmp_path / "promise", OWNER, create=True)
     store.close()
-    files = [("votes", 2 * RING_SLOTS * SLOT_BYTES), *((f"proposal-{slot}", 0) for slot in range(4))]
+    files = [("votes", 2 * ring_slots * SLOT_BYTES), *((f"proposal-{slot}", 0) for slot in range(4))]
     assert synced[:7] == [*files, ("promise", -1), (tmp_path.name, -1)]
 
 
