@@ -2,13 +2,15 @@
 
 import asyncio
 from contextlib import asynccontextmanager, nullcontext
-from unittest.mock import AsyncMock, Mock, patch
+from unittest.mock import AsyncMock, MagicMock, Mock, patch
 
 import pytest
 
+from consilium.cli.sharing import index_command
 from consilium.client.rpc.durability import ANCHORED, RecordDurability
 from consilium.contracts.records import records
 from consilium.database import recorded_deaths
+from consilium.database.exchange import registrations
 from consilium.database.exchange.schema import REGISTRATIONS
 from consilium.gateway.shared.queued.notices import QueuedNotices, _Waiting
 from consilium.gateway.shared.queued.previews import Previews
@@ -77,15 +79,16 @@ async def test_a_routine_update_waits_and_keeps_a_reaction_and_a_death(sources):
     assert facts["death"]
 
 
-async def test_the_preview_of_waiting_updates_does_not_end_a_death(sources):
-    await send(sources, "mllp", adt(1, death="20260309|Y"))
+@pytest.mark.parametrize(("recorded_death", "queued_death"), [("20260309|Y", ""), ("", "20260309|Y")])
+async def test_a_death_counts_while_updates_wait(sources, recorded_death, queued_death):
+    await send(sources, "mllp", adt(1, death=recorded_death))
     account, previews = sources.account(), Previews(sources.session, sources.journal)
     notices = QueuedNotices(
         sources.session, sources.journal, previews, Mock(repeatable_work=nullcontext), None
     )
     async with without(sources, await record_ids(sources, "Patient")) as has_asked:
-        for hour, family_name in ((2, "Gale"), (3, "Gale-Marsh")):
-            await sources.mllp(adt(hour).replace("Gale^", f"{family_name}^"))
+        for hour, family_name, death in ((2, "Gale", queued_death), (3, "Gale-Marsh", "")):
+            await sources.mllp(adt(hour, death=death).replace("Gale^", f"{family_name}^"))
             await has_asked.wait()
             await notices._handle(_Waiting(account, 0))
             with sources.database.read() as transaction:
@@ -150,6 +153,22 @@ async def test_a_confidential_patient_stays_hidden_from_the_exchange(sources):
         with pytest.raises(Refused, match=REPAIRING):
             await load_registration(sources.session, sources.journal, sources.account())
     assert (await load_registration(sources.session, sources.journal, sources.account())).is_hidden
+
+
+async def test_the_indexing_queues_the_other_patients_and_then_fails(sources, monkeypatch):
+    monkeypatch.setattr(index_command, "ACCOUNTS_AT_ONCE", 1)
+    other = person("200", "Wardlow", "Ines", "1970-01-02")
+    for patient in (NORA, other):
+        await sources.rest(patient)
+    patient_ids = await record_ids(sources, "Patient")
+    accounts = [sources.account(), sources.account(other)]
+    with sources.database.write() as transaction:
+        transaction.execute(REGISTRATIONS.delete())
+    async with without(sources, patient_ids):
+        with pytest.raises(Refused, match=REPAIRING):
+            await index_command._queue_all(sources.session, sources.journal, accounts, MagicMock())
+    with sources.database.read() as transaction:
+        assert [bool(registrations.find(transaction, account)) for account in accounts] == [False, True]
 
 
 @pytest.mark.parametrize("is_lost", [False, True])

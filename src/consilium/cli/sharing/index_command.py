@@ -80,10 +80,13 @@ async def index(
 async def _queue_all(
     session: Session, journal: IntakeJournal, accounts: Sequence[bytes], report: Report
 ) -> int:
-    """Load and queue the accounts, and return how many have failed. An outage ends the run."""
+    """Load and queue the accounts, and return how many have failed. An outage ends the run.
+
+    Raises Refused `vault.repairing` after the other accounts, so that the index does not count as complete.
+    """
     from consilium.ingest.matching.exchange_backfill import queue_registration
 
-    failed_count = 0
+    failed_count = repairing_count = 0
     with report.progress("Reading charts") as advance:
         for start in range(0, len(accounts), ACCOUNTS_AT_ONCE):
             batch = accounts[start : start + ACCOUNTS_AT_ONCE]
@@ -91,14 +94,19 @@ async def _queue_all(
                 *(queue_registration(session, journal, account) for account in batch), return_exceptions=True
             )
             for account, error in zip(batch, errors, strict=True):
-                if isinstance(error, Refused) and (
-                    error.code == "vault.repairing" or not is_transient_error(error)
-                ):
+                if isinstance(error, Refused) and error.code == "vault.repairing":
+                    repairing_count += 1
+                elif isinstance(error, Refused) and not is_transient_error(error):
                     report.note(f"The account {account.hex()} was skipped: {error.words}")
                     failed_count += 1
                 elif error is not None:
                     raise error
             advance(start + len(batch), len(accounts))
+    if repairing_count:
+        raise Refused(
+            "vault.repairing",
+            f"run this command again after the repair of {plural(repairing_count, 'chart')}",
+        )
     return failed_count
 
 

@@ -22,6 +22,7 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL, SENSITIVE
 from consilium.contracts.kernel.compartments import is_general
 from consilium.contracts.records import records
+from consilium.formats.fhir.patient_details import is_deceased
 from consilium.ingest.classification.classifier import Author
 from consilium.ingest.driver import are_independent, are_plain
 from consilium.ingest.intake_classifier import ImportClassifier
@@ -29,7 +30,7 @@ from consilium.ingest.matching import care_events
 from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.deduplication import RecordDeduplicator
 from consilium.ingest.matching.earlier_records import EarlierClasses
-from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint
+from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, parse
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.moved_records import drop_returning
 from consilium.ingest.matching.order_status import with_status
@@ -304,13 +305,18 @@ class ChartPreview:
         self._duplicate_ids |= changes.same
         self._classifier.remember_served_ids(self._patient, changes)
         self._extend([*changes.observed, *changes.fingerprints])
-        # A version may lack what it would keep from an unread one, such as a death, so only the import notes it.
-        care = [
-            version
-            for version in care_events.followed_versions(changes, self._journal.database.config)
-            if all(self._contents.get(earlier.record, b"") is not None for earlier in version.earlier)
-        ]
+        followed_versions = care_events.followed_versions(changes, self._journal.database.config)
+        care = list(filter(self._may_be_noted, followed_versions))
         return PreviewedRun(last_part.number, last_part.share.recorder, versions, targets, care)
+
+    def _may_be_noted(self, version: care_events.Version) -> bool:
+        """Return False if a version may lack what it would keep from an unread one, unless it reports a death."""
+        if all(self._contents.get(earlier.record, b"") is not None for earlier in version.earlier):
+            return True
+        payload = version.payload
+        return (
+            version.fingerprint.kind == "Patient" and payload is not None and is_deceased(parse(payload.raw))
+        )
 
 
 def _protection_of(record_id: bytes, state: StateReader) -> str:
