@@ -22,9 +22,16 @@ from consilium.ingest.queue import leases, pending_parts, pipeline
 from consilium.ledger.errors import Refused
 from tests.unit.ingest.correction_cases import PENICILLIN, adt, potassium
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
+from tests.unit.ingest.repair_fixtures import (
+    confidentiality,
+    current_facts,
+    general_letters,
+    letter,
+    reclassify,
+    repair,
+    send,
+)
 from tests.unit.ingest.sources import NORA, Sources, observation, person
-from tests.unit.ingest.test_repair import current_facts, repair, send
-from tests.unit.ingest.test_stored_letters import confidentiality, general_letters, letter, reclassify
 
 pytestmark = pytest.mark.integration
 

@@ -9,20 +9,17 @@ import pytest
 
 from consilium.client.operations.charts import erasure
 from consilium.client.session import Session
-from consilium.database import wallet_folder
 from consilium.database.managed_wallets import ManagedWallets
-from consilium.ingest.intake import Intake
 from consilium.ingest.matching import deduplication
 from consilium.ingest.matching.deduplication import RecordDeduplicator
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.payloads import repair_label
-from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.readers.hl7v2 import conversion, identity, retractions
-from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ingest.validation.conditions import Condition
-from tests.unit.ingest.correction_cases import RIGHT_FACTS, facts, iam, misleading_sequence, potassium
+from tests.unit.ingest.correction_cases import RIGHT_FACTS, iam, misleading_sequence, potassium
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
+from tests.unit.ingest.repair_fixtures import current_facts, repair, send
 from tests.unit.ingest.sources import NORA, Sources, observation
 
 pytestmark = pytest.mark.integration
@@ -50,28 +47,6 @@ def as_released():
         patch.setattr(retractions, "list_keys", list_keys)
         patch.setattr(identity, "document_number", lambda txa, field: txa.peek(field))
         yield
-
-
-async def send(sources, route, *messages):
-    for message in messages:
-        await getattr(sources, route)(message)
-        await sources.drain()
-
-
-async def current_facts(sources):
-    current_lines = [line for line in await sources.lines() if line.later is None]
-    return facts([(await read_own_record(sources.session, line.record)).resource for line in current_lines])
-
-
-async def repair(sources, *, apply=True):
-    session, database, account = sources.session, sources.database, sources.account()
-    accounts = Accounts(wallet_folder.folder_of(database.config), ManagedWallets(database), sources.journal)
-    intake = Intake(
-        session.rpc, session.genesis, session.wallet, accounts.wallet_source(account), sources.journal
-    )
-    plan = await intake.repair(account, NO_PROFILES, apply=apply)
-    await sources.drain()
-    return plan
 
 
 @pytest.mark.parametrize("route", ["mllp", "file"])

@@ -2,40 +2,18 @@
 
 from __future__ import annotations
 
-import base64
-
 import pytest
 
 from consilium.client.operations.consent import consent
 from consilium.client.session import Session
-from consilium.database import wallet_folder
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest import intake as intake_module
-from consilium.ingest.intake import ExternalAccount, Intake
-from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.repair import letters
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
+from tests.unit.ingest.repair_fixtures import confidentiality, general_letters, letter, reclassify
 from tests.unit.ingest.sources import NORA, Sources, hl7
 
 pytestmark = pytest.mark.integration
-
-
-def letter(name, text, content_type="text/plain", **elements):
-    attachment = {"contentType": content_type, "data": base64.b64encode(text.encode()).decode()}
-    return {
-        "resourceType": "DocumentReference",
-        "id": name,
-        "status": "current",
-        "subject": {"reference": "Patient/p100"},
-        "content": [{"attachment": attachment}],
-        **elements,
-    }
-
-
-def confidentiality(code):
-    return {
-        "security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": code}]
-    }
 
 
 LETTERS = (
@@ -44,22 +22,6 @@ LETTERS = (
     letter("scan", "pixels", "image/png"),
     letter("labelled", "Stop ramipril.", meta=confidentiality("R")),
 )
-
-
-async def general_letters(sources):
-    return {
-        resource["id"]
-        for line, resource in await sources.chart("DocumentReference")
-        if await sources.is_general(line)
-    }
-
-
-async def reclassify(sources, step, *, has_keys=True):
-    session, database, account = sources.session, sources.database, sources.account()
-    accounts = Accounts(wallet_folder.folder_of(database.config), ManagedWallets(database), sources.journal)
-    wallets = accounts.wallet_source(account) if has_keys else ExternalAccount(account)
-    intake = Intake(session.rpc, session.genesis, session.wallet, wallets, sources.journal)
-    return await intake.reclassify_letters(account, step)
 
 
 async def grant_consent(sources):

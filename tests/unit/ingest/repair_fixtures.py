@@ -1,0 +1,67 @@
+"""Helpers for the tests that repair a chart or reclassify its letters."""
+
+import base64
+
+from consilium.database import wallet_folder
+from consilium.database.managed_wallets import ManagedWallets
+from consilium.ingest.intake import ExternalAccount, Intake
+from consilium.ingest.matching.reconciliation import read_own_record
+from consilium.ingest.queue.accounts import Accounts
+from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES
+from tests.unit.ingest.correction_cases import facts
+
+
+async def send(sources, route, *messages):
+    for message in messages:
+        await getattr(sources, route)(message)
+        await sources.drain()
+
+
+async def current_facts(sources):
+    current_lines = [line for line in await sources.lines() if line.later is None]
+    return facts([(await read_own_record(sources.session, line.record)).resource for line in current_lines])
+
+
+async def repair(sources, *, apply=True):
+    session, database, account = sources.session, sources.database, sources.account()
+    accounts = Accounts(wallet_folder.folder_of(database.config), ManagedWallets(database), sources.journal)
+    intake = Intake(
+        session.rpc, session.genesis, session.wallet, accounts.wallet_source(account), sources.journal
+    )
+    plan = await intake.repair(account, NO_PROFILES, apply=apply)
+    await sources.drain()
+    return plan
+
+
+def letter(name, text, content_type="text/plain", **elements):
+    attachment = {"contentType": content_type, "data": base64.b64encode(text.encode()).decode()}
+    return {
+        "resourceType": "DocumentReference",
+        "id": name,
+        "status": "current",
+        "subject": {"reference": "Patient/p100"},
+        "content": [{"attachment": attachment}],
+        **elements,
+    }
+
+
+def confidentiality(code):
+    return {
+        "security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": code}]
+    }
+
+
+async def general_letters(sources):
+    return {
+        resource["id"]
+        for line, resource in await sources.chart("DocumentReference")
+        if await sources.is_general(line)
+    }
+
+
+async def reclassify(sources, step, *, has_keys=True):
+    session, database, account = sources.session, sources.database, sources.account()
+    accounts = Accounts(wallet_folder.folder_of(database.config), ManagedWallets(database), sources.journal)
+    wallets = accounts.wallet_source(account) if has_keys else ExternalAccount(account)
+    intake = Intake(session.rpc, session.genesis, session.wallet, wallets, sources.journal)
+    return await intake.reclassify_letters(account, step)
