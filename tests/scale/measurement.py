@@ -26,9 +26,11 @@ from consilium.appkit.policy.operations import OperationClass
 from consilium.applications.questions.formats import engine
 from consilium.applications.questions.tests.simulation import count_in_process
 from consilium.client.events import events_of
+from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database.managed_wallets import WALLETS
 from consilium.gateway.protocols.rest.route_classes import route_class
 from consilium.gateway.workflows.oversight.routes import with_built_in
+from consilium.ingest.matching import catching_up
 from consilium.node.rpc.methods import METHODS
 from consilium.runtime.garbage_collection import tune_garbage_collector
 from consilium.testkit.simulation.logs import Logs
@@ -240,6 +242,8 @@ def main() -> None:
         Logs(errors.append).capturing(),
         meter.installed(),
         lowered_limits(),
+        # Each jump of the clock would otherwise make the node seem behind, and postpone work to a measured day.
+        patch.object(catching_up, "TIP_AGE_MS_MAX", 2 * DAY_MS),
         patch.object(engine, "_run", count_in_process),  # The simulated loop cannot wait for a real process.
         asyncio.Runner(loop_factory=lambda: loop) as runner,
     ):
