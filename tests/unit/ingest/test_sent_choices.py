@@ -6,6 +6,7 @@ from unittest import mock
 
 import pytest
 
+from consilium.appkit.cli.output import ExitStatus
 from consilium.appkit.cli.signing import SecondSignature, Signer
 from consilium.cli.context.nodes import Target
 from consilium.cli.sharing import choices, import_command, index_command
@@ -276,3 +277,24 @@ async def test_indexing_changes_nothing_in_a_dry_run_and_continues_after_an_outa
     report.note.assert_called_with(
         "No gateway is running. Start one, and it indexes the waiting registrations."
     )
+
+
+@pytest.mark.parametrize("code", ["records.unknown_compartment", "vault.repairing"])
+async def test_the_index_is_incomplete_until_every_account_has_been_queued(ward, report, code):
+    def is_complete():
+        with ward.database.read() as transaction:
+            return registrations.is_complete(transaction, ward.session.clock_ms)
+
+    with ward.database.write() as transaction:
+        transaction.execute(REGISTRATIONS.delete())
+    exchange_backfill.note_first_start(ward.journal)
+    with mock.patch.object(exchange_backfill, "queue_registration", side_effect=Refused(code)):
+        if code == "vault.repairing":
+            with pytest.raises(Refused, match=code):
+                await ward.run(index_command.index, report)
+        else:
+            answer = await ward.run(index_command.index, report)
+            assert (answer.status, answer.value["failed"]) == (ExitStatus.REFUSED, 1)
+    assert not is_complete()
+    assert (await ward.run(index_command.index, report)).status == ExitStatus.OK
+    assert is_complete()

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Annotated, Final
 
 from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, Report, plural
+from consilium.appkit.cli.output import Answer, ExitStatus, Report, plural
 from consilium.appkit.cli.parameters import option
 from consilium.appkit.cli.signing import institution, signed
 from consilium.cli.context.exchange_store import audit, exchange_database, has_gateway
@@ -58,7 +58,9 @@ async def index(
         if accounts and not dry_run:
             await audit(database, f"indexing of {plural(len(accounts), 'registration')}: started", by)
             failed_count = await _queue_all(session, journal, accounts, report)
-        if not dry_run:
+        if failed_count:
+            report.note("The other providers count your index as incomplete until a run skips no account.")
+        elif not dry_run:
             await database.run(exchange_backfill.note_all_queued, journal)
         if rule is None:
             report.note("The gateway indexes nobody until the members have chosen a default for sharing.")
@@ -74,6 +76,7 @@ async def index(
     return Answer(
         {"queued": queued_count, "failed": failed_count, "dry_run": dry_run, **counts},
         f"{action} {plural(queued_count, 'registration')}. The totals are {totals}.",
+        ExitStatus.REFUSED if failed_count else ExitStatus.OK,
     )
 
 
