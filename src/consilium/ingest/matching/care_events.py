@@ -55,6 +55,11 @@ class Version(NamedTuple):
     names: following_events.Names = following_events.Names()
     """Whom the record names as responsible. `with_names` sets it."""
 
+    @property
+    def reports_death(self) -> bool:
+        """Whether this is a Patient that says that the patient has died."""
+        return self.fingerprint.kind == "Patient" and is_deceased(_resource_of(self))
+
 
 def followed_versions(changes: DeduplicationResult, config: Config | None = None) -> list[Version]:
     """Return the changes that can affect a care relationship, a follower, the inbox or a recorded death."""
@@ -196,7 +201,7 @@ def _note_death(
 ) -> None:
     stored_ids = recorded_deaths.records_of(transaction, patient)
     record_ids = set(stored_ids or ()) - {fingerprint.record for fingerprint in version.earlier}
-    if version.payload is not None and is_deceased(parse(version.payload.raw)):
+    if version.reports_death:
         record_ids.add(version.fingerprint.record)
     if stored_ids is None and not record_ids and not is_new_chart:
         return  # Another record of an earlier release may report a death, and the backfill will read it.

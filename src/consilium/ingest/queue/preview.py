@@ -22,7 +22,6 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL, SENSITIVE
 from consilium.contracts.kernel.compartments import is_general
 from consilium.contracts.records import records
-from consilium.formats.fhir.patient_details import is_deceased
 from consilium.ingest.classification.classifier import Author
 from consilium.ingest.driver import are_independent, are_plain
 from consilium.ingest.intake_classifier import ImportClassifier
@@ -30,7 +29,7 @@ from consilium.ingest.matching import care_events
 from consilium.ingest.matching.chart_changes import DeduplicationResult
 from consilium.ingest.matching.deduplication import RecordDeduplicator
 from consilium.ingest.matching.earlier_records import EarlierClasses
-from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, parse
+from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.moved_records import drop_returning
 from consilium.ingest.matching.order_status import with_status
@@ -311,12 +310,8 @@ class ChartPreview:
 
     def _may_be_noted(self, version: care_events.Version) -> bool:
         """Return False if a version may lack what it would keep from an unread one, unless it reports a death."""
-        if all(self._contents.get(earlier.record, b"") is not None for earlier in version.earlier):
-            return True
-        payload = version.payload
-        return (
-            version.fingerprint.kind == "Patient" and payload is not None and is_deceased(parse(payload.raw))
-        )
+        is_whole = all(self._contents.get(earlier.record, b"") is not None for earlier in version.earlier)
+        return is_whole or version.reports_death
 
 
 def _protection_of(record_id: bytes, state: StateReader) -> str:
