@@ -150,10 +150,11 @@ class ExchangeService:
     def _write(self, work: Callable[[DatabaseTransaction], object]) -> object:
         from consilium.database import people, referrals
         from consilium.database.exchange import schema
+        from consilium.database.jobs import failed_items
         from consilium.node.services.patient_index import directory
 
         def run(database: Database) -> object:
-            for store in (schema, people, referrals, directory):
+            for store in (schema, people, referrals, directory, failed_items):
                 database.prepare(store.SCHEMA)
             with database.write() as transaction:
                 return work(transaction)

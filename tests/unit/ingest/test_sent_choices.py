@@ -2,9 +2,11 @@
 
 from contextlib import nullcontext
 from datetime import UTC
+from functools import partial
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 
 from consilium.appkit.cli.output import ExitStatus
 from consilium.appkit.cli.signing import SecondSignature, Signer
@@ -13,8 +15,10 @@ from consilium.cli.sharing import choices, import_command, index_command
 from consilium.client.operations.consent import sharing
 from consilium.client.operations.network.history import consents_of
 from consilium.config.sections.gateway import Hl7Sender
-from consilium.database.exchange import forms, registrations
+from consilium.database.exchange import forms, registrations, work
 from consilium.database.exchange.schema import REGISTRATIONS
+from consilium.database.jobs import failed_items
+from consilium.database.jobs.failed_items import JobItem
 from consilium.formats import dates
 from consilium.gateway.protocols.mllp.frames import Frame
 from consilium.gateway.protocols.mllp.handler import MessageHandler
@@ -24,6 +28,7 @@ from consilium.ingest.choice_sheet import read_sheet
 from consilium.ingest.consent.choices import stated_choice
 from consilium.ingest.matching import exchange_backfill
 from consilium.ingest.matching.exchange_backfill import load_registration, queue_registration
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
@@ -63,6 +68,11 @@ class Ward(Sources):
     def forms(self):
         with self.database.read() as transaction:
             return forms.of_account(transaction, self.account())
+
+    def has_complete_index(self, after_ms=0):
+        self.database.prepare(failed_items.SCHEMA)
+        with self.database.read() as transaction:
+            return registrations.is_complete(transaction, self.session.clock_ms + after_ms)
 
     async def let_time_pass(self):
         """Commit a block, because a refusal wins over an agreement of the same time."""
@@ -279,22 +289,40 @@ async def test_indexing_changes_nothing_in_a_dry_run_and_continues_after_an_outa
     )
 
 
-@pytest.mark.parametrize("code", ["records.unknown_compartment", "vault.repairing"])
+@pytest.mark.parametrize("code", ["records.unknown_compartment", "vault.repairing", "vault.damaged"])
 async def test_the_index_is_incomplete_until_every_account_has_been_queued(ward, report, code):
-    def is_complete():
-        with ward.database.read() as transaction:
-            return registrations.is_complete(transaction, ward.session.clock_ms)
-
     with ward.database.write() as transaction:
         transaction.execute(REGISTRATIONS.delete())
-    exchange_backfill.note_first_start(ward.journal)
     with mock.patch.object(exchange_backfill, "queue_registration", side_effect=Refused(code)):
-        if code == "vault.repairing":
-            with pytest.raises(Refused, match=code):
+        if code.startswith("vault."):
+            with pytest.raises(Refused, match=r"vault\.repairing"):
                 await ward.run(index_command.index, report)
         else:
             answer = await ward.run(index_command.index, report)
             assert (answer.status, answer.value["failed"]) == (ExitStatus.REFUSED, 1)
-    assert not is_complete()
+    assert not ward.has_complete_index()
     assert (await ward.run(index_command.index, report)).status == ExitStatus.OK
-    assert is_complete()
+    assert ward.has_complete_index()
+
+
+async def test_the_index_is_incomplete_while_the_gateway_keeps_failing_to_index_an_account(ward, report):
+    await ward.run(index_command.index, report)
+    item = JobItem(work.JOB, b"item", ward.database.patient_ref(ward.account()), b"", None, False)
+    assert ward.has_complete_index()
+    with ward.database.write() as transaction:
+        failed_items.record(transaction, item, Refused("rpc.timeout"), ward.session.clock_ms)
+    assert ward.has_complete_index()
+    assert not ward.has_complete_index(after_ms=2 * registrations.FAILING_MS_MAX)
+    with ward.database.write() as transaction:
+        registrations.change(transaction, ward.account(), partial(replace, outcome="indexed"))
+    assert ward.has_complete_index(after_ms=2 * registrations.FAILING_MS_MAX)
+
+
+async def test_indexing_reads_a_chart_for_which_an_early_release_stored_no_fingerprints(ward, report):
+    with ward.database.write() as transaction:
+        live = registrations.find(transaction, ward.account())
+        transaction.execute(REGISTRATIONS.delete())
+    with mock.patch.object(IntakeJournal, "recorded", return_value=[]):
+        await ward.run(index_command.index, report)
+    with ward.database.read() as transaction:
+        assert registrations.find(transaction, ward.account()).demographics == live.demographics

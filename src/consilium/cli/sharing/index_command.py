@@ -56,6 +56,7 @@ async def index(
         accounts = await asyncio.to_thread(exchange_backfill.unindexed_accounts, journal)
         failed_count = 0
         if accounts and not dry_run:
+            await database.run(exchange_backfill.note_first_start, journal)
             await audit(database, f"indexing of {plural(len(accounts), 'registration')}: started", by)
             failed_count = await _queue_all(session, journal, accounts, report)
         if failed_count:
@@ -97,7 +98,7 @@ async def _queue_all(
                 *(queue_registration(session, journal, account) for account in batch), return_exceptions=True
             )
             for account, error in zip(batch, errors, strict=True):
-                if isinstance(error, Refused) and error.code == "vault.repairing":
+                if isinstance(error, Refused) and error.code in ("vault.repairing", "vault.damaged"):
                     repairing_count += 1
                 elif isinstance(error, Refused) and not is_transient_error(error):
                     report.note(f"The account {account.hex()} was skipped: {error.words}")

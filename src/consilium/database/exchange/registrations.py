@@ -14,6 +14,7 @@ from consilium.database import people
 from consilium.database.connection import DatabaseTransaction
 from consilium.database.exchange import schema, work
 from consilium.database.exchange.schema import REGISTRATIONS, TERMS, WORK
+from consilium.database.jobs.failed_items import ITEMS
 from consilium.formats.person_matching import discovery
 from consilium.formats.person_matching.discovery import Demographics, Grade
 
@@ -27,6 +28,8 @@ RECEPTION: Final = "reception"
 SEARCH_AGAIN_AFTER_MS: Final = DAY_MS
 BACKLOG_ACCOUNTS: Final = 100
 """While so many accounts wait for their turn, the index counts as incomplete."""
+FAILING_MS_MAX: Final = 60_000
+"""The index also counts as incomplete if the gateway has failed to index an account for this long."""
 COUNTED_MIN: Final = 64
 COMMON_SHARE: Final = 0.005
 """A name that more of the registrations have is not counted further, and counts as having `COMMON_FREQUENCY`."""
@@ -242,7 +245,17 @@ def is_complete(transaction: DatabaseTransaction, now_ms: int) -> bool:
     """Return whether the index has all of the institution's patients, apart from those of the last moments."""
     due_accounts = sa.select(WORK.c.patient).where(WORK.c.due_ms <= now_ms).limit(BACKLOG_ACCOUNTS).subquery()
     due_count: int = transaction.execute(sa.select(sa.func.count()).select_from(due_accounts)).scalar_one()
-    return due_count < BACKLOG_ACCOUNTS and not schema.setting(transaction, schema.NEEDS_INDEXING)
+    is_stuck = sa.exists().where(
+        ITEMS.c.job == work.JOB,
+        ITEMS.c.since_ms < now_ms - FAILING_MS_MAX,
+        REGISTRATIONS.c.patient == ITEMS.c.patient,
+        REGISTRATIONS.c.outcome == "waiting",
+    )
+    return (
+        due_count < BACKLOG_ACCOUNTS
+        and schema.setting(transaction, schema.NEEDS_INDEXING) == ""
+        and not transaction.execute(sa.select(is_stuck)).scalar()
+    )
 
 
 def with_locators(transaction: DatabaseTransaction, locator_ids: Collection[bytes]) -> list[Registration]:

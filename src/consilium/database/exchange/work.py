@@ -7,6 +7,7 @@ from typing import Final
 from consilium.database.connection import DatabaseTransaction
 from consilium.database.exchange.schema import WORK
 
+JOB: Final = "sharing.accounts"
 AT_ONCE: Final = 0
 """The due time of new work. It precedes a backfill's, and shows a running job that the account has changed."""
 

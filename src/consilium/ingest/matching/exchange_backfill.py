@@ -151,10 +151,10 @@ async def queue_registration(session: Session, journal: IntakeJournal, account: 
 
 
 async def _fingerprints(session: Session, journal: IntakeJournal, account: bytes) -> list[RecordFingerprint]:
-    """Return a chart's fingerprints. Those of an early release have no type, so this computes them again."""
+    """Return a chart's fingerprints. An early release stored none, or none with a type, so this computes those."""
     fingerprints = await journal.database.query(journal.recorded, account)
     stored_by_record = {fingerprint.record: fingerprint for fingerprint in fingerprints if fingerprint.record}
-    if all(fingerprint.kind for fingerprint in stored_by_record.values()):
+    if stored_by_record and all(fingerprint.kind for fingerprint in stored_by_record.values()):
         return fingerprints
     missing = await fingerprint_records(session, account, await own_lines(session, account), stored_by_record)
     new_by_record = {fingerprint.record: fingerprint for _, fingerprint in missing}

@@ -75,7 +75,7 @@ class ExchangeJobs:
         self._database = database
         self.worker = ExchangeWorker(institution, database, names)
         self.accounts_job = WorkQueue[bytes](
-            name="sharing.accounts",
+            name=work.JOB,
             database=database,
             clock_ms=lambda: institution.clock_ms,
             table=schema.WORK,
