@@ -22,8 +22,8 @@ PATIENTS: Final = SCHEMA.table(
     sa.Column("records", sa.LargeBinary, nullable=False),
     retainable=False,
 )
-"""The ids of each patient's current records that report a death. A living patient has a row with no ids, and a patient
-whom only an earlier release has recorded has no row until the gateway has read their records.
+"""The ids of each patient's records that report a death that still holds. A living patient has a row with no ids,
+and a patient whom only an earlier release has recorded has no row until the gateway has read their records.
 """
 _RECORDS_OF: Final = sa.select(PATIENTS.c.records).where(PATIENTS.c.patient == sa.bindparam("of"))
 

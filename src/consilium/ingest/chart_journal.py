@@ -36,6 +36,8 @@ from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.matching.related_records import PATIENTS, RelatedRecords
 from consilium.ingest.outside_visits import attest_visit
 from consilium.ingest.payloads import Prepared
+from consilium.ingest.queue import pending_parts
+from consilium.ingest.queue.tables import SCHEMA as QUEUE_SCHEMA
 from consilium.ingest.review.unresolved import hold_late_preliminaries, hold_unresolved
 from consilium.ingest.revisions import categories_of
 from consilium.ingest.validation.source_versions import SourceVersion
@@ -115,8 +117,13 @@ class ChartJournal:
         if is_complete and (after is None or stored_cursor is not None):
             self._durable_cursors[patient] = self._reconciled[patient]
         if is_complete and reports_death:
-            await asyncio.to_thread(self._journal.forget_unwritten_deaths, patient, self._session.clock_ms)
+            await asyncio.to_thread(self._forget_unwritten_deaths, patient)
         return corrected_count
+
+    def _forget_unwritten_deaths(self, patient: bytes) -> None:
+        self.database.prepare(QUEUE_SCHEMA)
+        is_queued = partial(pending_parts.has_record, self.database)
+        self._journal.forget_unwritten_deaths(patient, is_queued, self._session.clock_ms)
 
     def birth_date(self, patient: bytes) -> str | None:
         """Return `index(patient).birth_date`, or None if the chart has no summary with marks. This blocks."""

@@ -1,6 +1,7 @@
 """Every route of the ingestion derives care relationships and deaths from what it records."""
 
 from datetime import UTC, datetime
+from unittest import mock
 
 import pytest
 
@@ -248,3 +249,17 @@ async def test_a_death_whose_first_import_failed_can_be_corrected(sources, monke
         assert await is_dead(sources)
     await send(sources, "file", export(NORA | {"deceasedBoolean": False}))
     assert not await is_dead(sources)
+
+
+async def test_a_death_stays_if_the_import_of_its_repetition_fails(sources):
+    dead_nora = NORA | {"deceasedBoolean": True}
+    await send(sources, "file", export(dead_nora))
+    with (
+        mock.patch(
+            "consilium.ingest.driver.recording.import_records", side_effect=Refused("rpc.unreachable")
+        ),
+        pytest.raises(Refused, match="unreachable"),
+    ):
+        await sources.file(export(dead_nora | {"gender": "other"}))
+    await send(sources, "file", export(dead_nora))
+    assert await is_dead(sources)

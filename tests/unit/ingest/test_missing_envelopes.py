@@ -36,6 +36,7 @@ from tests.unit.ingest.sources import NORA, Sources, observation, person
 pytestmark = pytest.mark.integration
 
 BARE_PENICILLIN = "AL1|1|DA|7980^Penicillin G^RXNORM"
+DEAD = "20260309|Y"
 REPAIRING = r"vault\.repairing"
 
 
@@ -86,20 +87,38 @@ async def test_a_routine_update_waits_and_keeps_a_reaction_and_a_death(sources):
     assert facts["death"]
 
 
-@pytest.mark.parametrize(("recorded_death", "queued_death"), [("20260309|Y", ""), ("", "20260309|Y")])
-async def test_a_death_counts_while_updates_wait(sources, recorded_death, queued_death):
+@pytest.mark.parametrize(
+    ("recorded_death", "updates"),
+    [
+        (DEAD, [("", True), ("", True)]),
+        (DEAD, [(DEAD, True), ("", True)]),
+        ("", [(DEAD, True), ("", True)]),
+        ("", [(DEAD, True), ("|N", False)]),
+        (DEAD, [("|N", False), ("", False)]),
+    ],
+)
+async def test_a_death_and_its_correction_count_while_updates_wait(sources, recorded_death, updates):
+    def counts_as_dead():
+        with sources.database.read() as transaction:
+            return bool(recorded_deaths.among(transaction, [account]))
+
     await send(sources, "mllp", adt(1, death=recorded_death))
     account, previews = sources.account(), Previews(sources.session, sources.journal)
     notices = QueuedNotices(
         sources.session, sources.journal, previews, Mock(repeatable_work=nullcontext), None
     )
     async with without(sources, await record_ids(sources, "Patient")) as has_asked:
-        for hour, family_name, death in ((2, "Gale", queued_death), (3, "Gale-Marsh", "")):
-            await sources.mllp(adt(hour, death=death).replace("Gale^", f"{family_name}^"))
+        for hour, (death, is_dead) in enumerate(updates, start=2):
+            await sources.mllp(adt(hour, death=death).replace("Gale^", f"Gale{'-Marsh' * hour}^"))
             await has_asked.wait()
             await notices._handle(_Waiting(account, 0))
-            with sources.database.read() as transaction:
-                assert recorded_deaths.among(transaction, [account])
+            assert counts_as_dead() == is_dead
+        for _ in range(2):  # The second retry of the import has begun after the notice.
+            has_asked.clear()
+            await has_asked.wait()
+        assert counts_as_dead() == is_dead
+    await sources.drain()
+    assert counts_as_dead() == is_dead
 
 
 async def test_waiting_patients_with_critical_results_leave_the_slots_to_the_others(opened, monkeypatch):

@@ -7,7 +7,7 @@ ends the relationship. Duplicates and outdated versions never arrive here, becau
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from consilium.client.operations.records.records import Payload
@@ -59,6 +59,11 @@ class Version(NamedTuple):
     def reports_death(self) -> bool:
         """Whether this is a Patient that says that the patient has died."""
         return self.fingerprint.kind == "Patient" and is_deceased(_resource_of(self))
+
+    @property
+    def denies_death(self) -> bool:
+        """Whether this is a Patient that expressly says that the patient is alive."""
+        return self.fingerprint.kind == "Patient" and _resource_of(self).get("deceasedBoolean") is False
 
 
 def followed_versions(changes: DeduplicationResult, config: Config | None = None) -> list[Version]:
@@ -200,20 +205,22 @@ def _note_death(
     transaction: DatabaseTransaction, patient: bytes, version: Version, now_ms: int, *, is_new_chart: bool
 ) -> None:
     stored_ids = recorded_deaths.records_of(transaction, patient)
-    record_ids = set(stored_ids or ()) - {fingerprint.record for fingerprint in version.earlier}
-    if version.reports_death:
+    record_ids = set(stored_ids or ())
+    if version.reports_death:  # The earlier reports stay, because this version may never be recorded.
         record_ids.add(version.fingerprint.record)
+    else:
+        record_ids -= {fingerprint.record for fingerprint in version.earlier}
     if stored_ids is None and not record_ids and not is_new_chart:
         return  # Another record of an earlier release may report a death, and the backfill will read it.
     _store_deaths(transaction, patient, stored_ids, record_ids, now_ms)
 
 
 def forget_unwritten_deaths(
-    transaction: DatabaseTransaction, patient: bytes, written_ids: Collection[bytes], now_ms: int
+    transaction: DatabaseTransaction, patient: bytes, is_kept: Callable[[bytes], bool], now_ms: int
 ) -> None:
     """Forget the reports of death whose import has failed, because no correction could replace them. This blocks."""
     if stored_ids := recorded_deaths.records_of(transaction, patient):
-        _store_deaths(transaction, patient, stored_ids, stored_ids.intersection(written_ids), now_ms)
+        _store_deaths(transaction, patient, stored_ids, set(filter(is_kept, stored_ids)), now_ms)
 
 
 def _store_deaths(

@@ -6,7 +6,7 @@ before it is sent, so that it can be resubmitted after a crash to learn its outc
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import sqlalchemy as sa
@@ -418,12 +418,19 @@ class IntakeJournal:
         with self.database.read() as transaction:
             return bool(recorded_deaths.records_of(transaction, identity))
 
-    def forget_unwritten_deaths(self, identity: bytes, now_ms: int) -> None:
+    def forget_unwritten_deaths(
+        self, identity: bytes, is_queued: Callable[[bytes], bool], now_ms: int
+    ) -> None:
         """Forget the deaths that only failed imports have noted. The journal must know the whole chart."""
         with self.database.write() as transaction:
             self._fence(transaction, self.database.patient_ref(identity))
             written_ids = {fingerprint.record for fingerprint in self.recorded(identity)}
-            care_events.forget_unwritten_deaths(transaction, identity, written_ids, now_ms)
+            care_events.forget_unwritten_deaths(
+                transaction,
+                identity,
+                lambda record_id: record_id in written_ids or is_queued(record_id),
+                now_ms,
+            )
 
     def recorded(self, identity: bytes) -> list[RecordFingerprint]:
         """Return the fingerprints of an account's records from finished imports, oldest first."""

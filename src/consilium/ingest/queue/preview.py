@@ -309,9 +309,9 @@ class ChartPreview:
         return PreviewedRun(last_part.number, last_part.share.recorder, versions, targets, care)
 
     def _may_be_noted(self, version: care_events.Version) -> bool:
-        """Return False if a version may lack what it would keep from an unread one, unless it reports a death."""
+        """Return False if a version may lack what it would keep from an unread one, unless it says if she has died."""
         is_whole = all(self._contents.get(earlier.record, b"") is not None for earlier in version.earlier)
-        return is_whole or version.reports_death
+        return is_whole or version.reports_death or version.denies_death
 
 
 def _protection_of(record_id: bytes, state: StateReader) -> str:
