@@ -23,8 +23,8 @@ from consilium.runtime.retry import Retry
 REQUEST_TIMEOUT: Final = aiohttp.ClientTimeout(total=120)
 TOKEN_MARGIN_S: Final = 60
 """The client logs in again this long before its token expires."""
-WHILE_BUSY: Final = Retry(first_s=1.0, max_s=5.0, within_s=30.0)
-"""On a busy computer, a gateway asks its client to repeat a request until it has read a chart's queued records."""
+WHILE_BUSY: Final = Retry(first_s=1.0, max_s=5.0, within_s=300.0)
+"""On a busy computer, a gateway asks its client to repeat a request, and may take a minute to say so."""
 ERROR_BYTES_MAX: Final = 600
 
 _encode = msgspec.json.Encoder(decimal_format="number").encode
