@@ -155,7 +155,10 @@ class Institution:
     ) -> DemoPatient:
         """Register a patient whose chart begins with her Patient resource. The hospital must have its registrar."""
         registrar = self.client(REGISTRAR)
-        response = await registrar.request("POST", "/fhir", chart, "application/fhir+json")
+        # If a busy gateway asks for the request again, the chart may exist by then, and needs a reason.
+        response = await registrar.request(
+            "POST", "/fhir", chart, "application/fhir+json", reason="Registration"
+        )
         account = response["entry"][0]["response"]["location"].partition("Patient/")[2].partition("/")[0]
         anchor = await ANCHOR_POLL.poll(
             lambda: registrar.request("GET", f"/fhir/Patient/{account}/$anchor", reason="Registration"),
