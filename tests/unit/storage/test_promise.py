@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import hashlib
 import itertools
 import os
+import struct
 from collections.abc import Callable
 from pathlib import Path
+from typing import NoReturn
 
 import pytest
 from hypothesis import HealthCheck, given, settings, strategies as st
@@ -63,6 +66,31 @@ def flip(file: Path, at: int) -> None:
     raw = bytearray(file.read_bytes())
     raw[at] ^= 0x40
     file.write_bytes(raw)
+
+
+def vote_record(sequence: int, votes: bytes, names: bytes = b"", magic: bytes = b"cnslvot1") -> bytes:
+    record = struct.pack(">8s32sQIB", magic, OWNER, sequence, len(votes), len(names) // 32) + names + votes
+    return record + hashlib.sha256(record).digest()
+
+
+def proposal_file(sequence: int, proposal: bytes, length: int, owner: bytes = OWNER) -> bytes:
+    head = struct.pack(">8s32sQI32s", b"cnslprp1", owner, sequence, length, name_of(sequence))
+    return head + hashlib.sha256(head + proposal).digest() + proposal
+
+
+def overwrite_slot(folder: Path, slot: int, *copies: bytes) -> None:
+    """Overwrite the start of the slot's first copy, and of its second copy if two are given."""
+    with (folder / "votes").open("r+b") as file:
+        for half, copy in enumerate(copies):
+            file.seek((half * RING_SLOTS + slot) * SLOT_BYTES)
+            file.write(copy)
+
+
+def failing_with(error_number: int) -> Callable[..., NoReturn]:
+    def fail(*_: object) -> NoReturn:
+        raise OSError(error_number, os.strerror(error_number))
+
+    return fail
 
 
 def test_a_new_vote_log_is_empty(store: PromiseStore) -> None:
@@ -425,3 +453,178 @@ def test_only_the_names_of_proposals_are_held_in_memory(store: PromiseStore) -> 
         assert [kept[1:] if kept else None for kept in opened._proposals] == [
             (name_of(number), b"") for number in range(4)
         ]
+
+
+@pytest.mark.parametrize("length", [31, 33])
+def test_the_owner_id_and_proposal_hashes_must_have_32_bytes(store: PromiseStore, length: int) -> None:
+    with pytest.raises(ValueError, match="32 bytes"):
+        PromiseStore(store.folder.with_name("other"), bytes(length), create=True)
+    assert refusal(lambda: store.keep(bytes(length), b"x")) == "promise.oversized"
+
+
+def test_proposal_files_are_numbered_consecutively_from_one(store: PromiseStore) -> None:
+    store.keep(name_of(1), b"first")
+    store.keep(name_of(2), b"second")
+    assert (store.folder / "proposal-0").read_bytes() == proposal_file(1, b"first", 5)
+    assert (store.folder / "proposal-1").read_bytes() == proposal_file(2, b"second", 6)
+
+
+def test_the_longest_votes_with_two_references_fill_their_slot_exactly(store: PromiseStore) -> None:
+    store.keep(name_of(1), b"x")
+    store.keep(name_of(2), b"x")
+    longest = b"v" * promise.VOTES_BYTES_MAX
+    store.save(longest, [name_of(1), name_of(2)])
+    slot_bytes = (store.folder / "votes").read_bytes()[SLOT_BYTES : 2 * SLOT_BYTES]
+    assert slot_bytes == vote_record(1, longest, name_of(1) + name_of(2))
+
+
+def test_a_proposal_of_the_maximum_size_is_stored_and_loaded(
+    store: PromiseStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(promise, "PROPOSAL_BYTES_MAX", 10)
+    store.keep(name_of(1), bytes(10))
+    store.save(b"votes", [name_of(1)])
+    assert reopened(store).load().proposals == {name_of(1): bytes(10)}
+
+
+@pytest.mark.parametrize(
+    ("content", "is_held"),
+    [
+        pytest.param(proposal_file(1, bytes(10), 10), True, id="valid"),
+        pytest.param(proposal_file(1, bytes(10), 10, owner=b"p" * 32), False, id="another owner"),
+        pytest.param(proposal_file(1, bytes(11), 11), False, id="oversized"),
+        pytest.param(proposal_file(1, bytes(9), 10), False, id="shorter than its stated length"),
+        pytest.param(proposal_file(1, bytes(10), 10)[:60], False, id="truncated in its header"),
+    ],
+)
+def test_an_invalid_proposal_file_is_ignored(
+    store: PromiseStore, monkeypatch: pytest.MonkeyPatch, content: bytes, is_held: bool
+) -> None:
+    monkeypatch.setattr(promise, "PROPOSAL_BYTES_MAX", 10)
+    (store.folder / "proposal-0").write_bytes(content)
+    assert reopened(store).holds(name_of(1)) == is_held
+
+
+@pytest.mark.parametrize(
+    ("record", "expected_votes"),
+    [
+        pytest.param(vote_record(2, b"second"), b"second", id="valid"),
+        pytest.param(vote_record(2, b"second", magic=b"cnslprp1"), b"first", id="another magic"),
+        pytest.param(vote_record(2, b"second", name_of(1) * 3), b"first", id="three references"),
+        pytest.param(vote_record(2, bytes(promise.VOTES_BYTES_MAX + 1)), b"first", id="oversized"),
+        pytest.param(vote_record(3, b"third"), b"first", id="in the wrong slot"),
+    ],
+)
+def test_an_invalid_vote_record_is_ignored_even_if_its_checksum_matches(
+    store: PromiseStore, record: bytes, expected_votes: bytes
+) -> None:
+    store.save(b"first")
+    overwrite_slot(store.folder, 2, record, record)
+    assert reopened(store).load().votes == expected_votes
+
+
+def test_a_slot_that_reverted_to_an_older_record_is_reported_as_corruption(store: PromiseStore) -> None:
+    """The disk acknowledged the second write to slot 1, and then lost it."""
+    for _ in range(RING_SLOTS + 2):
+        store.save(b"votes")
+    overwrite_slot(store.folder, 1, vote_record(1, b"votes"), vote_record(1, b"votes"))
+    assert refusal(lambda: reopened(store)) == "promise.corrupt"
+
+
+@pytest.mark.parametrize(("magics", "version"), [([b"cnslvot2"], 2), ([b"cnslvot3", b"cnslvot2"], 3)])
+def test_a_log_in_a_newer_format_is_rejected_with_its_highest_version(
+    store: PromiseStore, magics: list[bytes], version: int
+) -> None:
+    overwrite_slot(store.folder, 1, *magics)
+    with pytest.raises(Refused, match=f"have format {version}") as refused:
+        reopened(store)
+    assert refused.value.code == "store.newer_format"
+
+
+def test_a_flipped_bit_in_the_version_is_not_mistaken_for_a_newer_format(store: PromiseStore) -> None:
+    store.save(b"votes")
+    overwrite_slot(store.folder, 1, b"cnslvot3")
+    assert reopened(store).load().votes == b"votes"
+
+
+@pytest.mark.parametrize("garbage", [b"99999999", b"cnslvo?9", b"cnslvot?"])
+def test_a_torn_first_save_is_not_mistaken_for_a_newer_format(store: PromiseStore, garbage: bytes) -> None:
+    overwrite_slot(store.folder, 1, garbage, garbage)
+    assert reopened(store).load() == SavedVotes(None, {})
+
+
+def test_an_overlong_vote_file_is_rejected_at_its_first_extra_byte(
+    store: PromiseStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = store.folder / "votes"
+    valid_size = file.stat().st_size
+    os.truncate(file, 2 * valid_size)
+    read_sizes: list[int] = []
+    pread = os.pread
+
+    def reading(descriptor: int, size: int, offset: int) -> bytes:
+        read_sizes.append(size)
+        return pread(descriptor, size, offset)
+
+    monkeypatch.setattr("os.pread", reading)
+    assert refusal(lambda: reopened(store)) == "promise.corrupt"
+    assert max(read_sizes) == valid_size + 1
+
+
+def test_a_short_write_is_continued_where_it_ended(
+    store: PromiseStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pwrite = os.pwrite
+    monkeypatch.setattr("os.pwrite", lambda descriptor, piece, offset: pwrite(descriptor, piece[:50], offset))
+    store.keep(name_of(1), proposal_of(1))
+    store.save(b"votes", [name_of(1)])
+    assert reopened(store).load() == SavedVotes(b"votes", {name_of(1): proposal_of(1)})
+
+
+def test_after_a_failed_write_neither_the_evicted_nor_the_new_proposal_is_held(
+    store: PromiseStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for number in range(PROPOSAL_SLOTS):
+        store.keep(name_of(number), proposal_of(number))
+    monkeypatch.setattr("os.fdatasync", failing_with(errno.EIO))
+    with pytest.raises(InvariantBroken):
+        store.keep(name_of(9), proposal_of(9))
+    assert not store.holds(name_of(0))
+    assert not store.holds(name_of(9))
+
+
+@pytest.mark.parametrize("system_call", ["os.open", "os.pread"])
+@pytest.mark.parametrize(
+    ("error_number", "code"), [(errno.EIO, "store.io_error"), (errno.EISDIR, "promise.corrupt")]
+)
+def test_a_failure_to_open_or_read_is_reported_as_corruption_unless_it_is_a_disk_error(
+    store: PromiseStore, monkeypatch: pytest.MonkeyPatch, system_call: str, error_number: int, code: str
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(system_call, failing_with(error_number))
+        assert refusal(lambda: reopened(store)) == code
+
+
+def test_every_descriptor_is_closed_exactly_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """This covers creating a log, failing to open it because it is locked, and closing it twice."""
+    opened: list[int] = []
+    closed: list[int] = []
+    os_open, os_close = os.open, os.close
+
+    def opening(path: Path, flags: int) -> int:
+        opened.append(os_open(path, flags))
+        return opened[-1]
+
+    def closing(descriptor: int) -> None:
+        closed.append(descriptor)
+        os_close(descriptor)
+
+    with monkeypatch.context() as patch:
+        patch.setattr("os.open", opening)
+        patch.setattr("os.close", closing)
+        store = PromiseStore(tmp_path / "promise", OWNER, create=True)
+        assert refusal(lambda: PromiseStore(store.folder, OWNER)) == "store.locked"
+        store.close()
+        store.close()
+    assert opened
+    assert sorted(closed) == sorted(opened)
