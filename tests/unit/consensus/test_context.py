@@ -155,3 +155,7 @@ def test_rejecting_a_conflicting_proposal_names_the_conflicting_field() -> None:
 
 def test_the_primary_rotates_with_each_view() -> None:
     assert [CONTEXT.primary(view) for view in range(5)] == [*VALIDATORS.keys, VALIDATORS.keys[0]]
+
+
+def test_a_network_without_recoveries_starts_each_height_in_view_0() -> None:
+    assert CONTEXT.first_view == 0

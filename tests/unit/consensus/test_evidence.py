@@ -86,3 +86,11 @@ def test_the_same_message_twice_is_not_evidence() -> None:
 def test_votes_that_do_not_conflict_produce_no_evidence(other: Signed) -> None:
     with pytest.raises(ValueError, match="do not contradict"):
         make_evidence(sign_prepare(KEY, CHAIN, H, 1, BLOCK.hash), other)
+
+
+@pytest.mark.parametrize("kind", [-1, 3])
+def test_evidence_of_an_unknown_vote_kind_is_malformed(kind: int) -> None:
+    evidence = msgspec.structs.replace(make_evidence(*PAIRS["two prepares"]), kind=kind)
+    with pytest.raises(Refused) as refused:
+        codec.decode(codec.encode(evidence), Evidence, EVIDENCE_BYTES_MAX)
+    assert refused.value.code == "codec.malformed"

@@ -31,3 +31,8 @@ def test_a_block_from_before_a_recovery_stops_nobody_who_knows_the_recovery():
 def test_a_block_from_before_the_operators_choice_does_not_stop_the_node_again():
     assert not stops(3, (4, 4), settled_ms=BLOCK.header.time_ms)
     assert stops(3, (4, 4), settled_ms=BLOCK.header.time_ms - 1)
+
+
+def test_a_rival_chain_that_is_still_running_stops_the_node_despite_a_recovery_or_the_operators_choice():
+    rival = RivalBlock(BLOCK.header, 0, [KEYS[0].public], is_continued=True)
+    assert must_stop(rival, 7, [set_of(KEYS)], settled_ms=BLOCK.header.time_ms)

@@ -9,7 +9,7 @@ from types import ModuleType
 
 import pytest
 
-from consilium.consensus import evidence, limits, messages, promise, restart
+from consilium.consensus import evidence, generations, limits, messages, promise, restart
 from consilium.ledger import block, validators, weight
 from consilium.node.consensus import censorship, driver, inbox, lagging_peers
 from consilium.storage import promise as promise_file
@@ -36,7 +36,10 @@ def documented(table: str) -> dict[str, Fraction]:
 
 
 MODULES = [
-    *((module, OF_THE_MACHINE) for module in (limits, messages, evidence, promise, restart, validators)),
+    *(
+        (module, OF_THE_MACHINE)
+        for module in (limits, messages, evidence, generations, promise, restart, validators)
+    ),
     *((module, OF_A_BLOCK) for module in (block, weight)),
     *((module, OF_THE_HOST) for module in (censorship, driver, inbox, lagging_peers, promise_file)),
 ]

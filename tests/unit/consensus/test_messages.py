@@ -10,6 +10,7 @@ import msgpack
 import msgspec
 import pytest
 
+from consilium.consensus.generations import first_view
 from consilium.consensus.messages import (
     MESSAGE_BYTES_MAX,
     Claim,
@@ -254,6 +255,9 @@ BAD: dict[str, Message] = {
     "commit moved to another view": replace(sign_commit(KEYS[1], CHAIN, H, 0, BLOCK.hash), view=1),
     "pre-prepare with another block": replace(sign_pre_prepare(KEYS[0], CHAIN, 0, BLOCK, None), block=OTHER),
     "pre-prepare at another height": replace(sign_pre_prepare(KEYS[0], CHAIN, 0, BLOCK, None), height=H + 1),
+    "pre-prepare signed for another height than its block's": PrePrepare(
+        H + 1, 0, KEYS[0].public, BLOCK, None, sign_prepare(KEYS[0], CHAIN, H + 1, 0, BLOCK.hash).signature
+    ),
     "pre-prepare of another chain's block": sign_pre_prepare(
         KEYS[0], CHAIN, 0, Block(replace(BLOCK.header, chain_id=WRONG_CHAIN), BLOCK.batches), None
     ),
@@ -301,6 +305,9 @@ BAD: dict[str, Message] = {
     ),
     "justification of a claim from no earlier view": justified(
         1, justification(1, {0: LOCK, 1: None, 3: None}, LOCK.certificate)
+    ),
+    "justification with a claim from an earlier generation": justified(
+        first_view(7) + 1, justification(first_view(7) + 1, {0: LOCK, 1: None, 3: None}, LOCK.certificate)
     ),
     "justification that demands another block": justified(
         2, justification(2, {0: None, 1: LOCK, 3: None}, LOCK.certificate), OTHER
@@ -406,3 +413,20 @@ def test_a_prepared_certificate_from_a_larger_validator_set_is_rejected() -> Non
     assert verify_message(change, CHAIN, set_of(keys))
     with pytest.raises(PeerFault):
         verify_message(change, CHAIN, set_of(keys[:6]))
+
+
+def test_a_sole_validator_justifies_a_proposal_with_one_claim_and_one_prepare() -> None:
+    lock = prepared(BLOCK, 0, [0])
+    message = sign_pre_prepare(KEYS[0], CHAIN, 1, BLOCK, justification(1, {0: lock}, lock.certificate))
+    assert verify_message(decode_message(encode_message(message)), CHAIN, set_of(KEYS[:1])).message == message
+
+
+@pytest.mark.parametrize(
+    "reason",
+    [Justification([], None), justification(2, {0: LOCK}, replace(LOCK.certificate, signatures=[]))],
+    ids=["no claims", "no prepares"],
+)
+def test_an_empty_list_of_claims_or_prepares_is_malformed(reason: Justification) -> None:
+    with pytest.raises(Refused) as refused:
+        decode_message(encode_message(justified(2, reason)))
+    assert refused.value.code == "codec.malformed"
