@@ -421,6 +421,23 @@ async def a_confidential_patients_refusal_spreads_without_naming_her_hospital(re
     assert (await region.choose(NORTH, tilda, "agreed")).state == "recorded", "the refusal was only imported"
 
 
+async def a_hospital_with_patients_is_not_searched_until_a_gateway_has_run(region):
+    await region.admit(Patient("Zofia", "Malinowska", "19510302"), South="")
+    is_first_start = schema.SETTINGS.c.name == schema.NEEDS_INDEXING
+    region.transact(
+        SOUTH, lambda transaction: transaction.execute(schema.SETTINGS.delete().where(is_first_start))
+    )
+    irena = Patient("Irena", "Dombrowska", "19620911")
+    await region.admit(irena, North="")
+    status = await region.world.http("North-doctor").post(
+        f"/staff/charts/{region.account(NORTH, irena).hex()}", {"automated": False}
+    )
+    region.transact(SOUTH, schema.put_setting, schema.NEEDS_INDEXING, "")
+    assert status.accepted().json["exchange"]["not_searched"] == [SOUTH], (
+        "West has no gateway and no patients"
+    )
+
+
 async def a_hospital_that_is_still_indexing_is_asked_again(region):
     region.transact(SOUTH, schema.put_setting, schema.NEEDS_INDEXING, "yes")
     wanda = Patient("Wanda", "Kowalczyk", "19470715")
@@ -1019,6 +1036,7 @@ SCENARIOS = {
         a_restore_and_an_erasure_leave_the_other_links_working,
         a_confidential_patients_refusal_spreads_without_naming_her_hospital,
         a_hospital_that_is_still_indexing_is_asked_again,
+        a_hospital_with_patients_is_not_searched_until_a_gateway_has_run,
     ),
     "opt-out/changes": (
         a_treatment_that_she_has_ended_returns_only_with_newer_care,

@@ -99,7 +99,7 @@ class ExchangeService:
         self, transaction: DatabaseTransaction, member: bytes, digest: bytes, request: messages.Request
     ) -> object:
         from consilium.client.discovery import messages
-        from consilium.database.exchange import announcements, registrations
+        from consilium.database.exchange import announcements
         from consilium.node.services.patient_index import emergency_searches
         from consilium.node.services.patient_index.provider_links import LinkRequests
         from consilium.node.services.patient_index.searches import Searcher
@@ -118,15 +118,13 @@ class ExchangeService:
             case messages.Search():
                 self._budgets.spend(transaction, member, "searches", now_ms)
                 searcher = Searcher(transaction, state, wallet, requests.chain_id, member, digest, now_ms)
-                return messages.Reply(
-                    searcher.answer(request), registrations.is_complete(transaction, now_ms)
-                )
+                return messages.Reply(searcher.answer(request), _has_complete_index(transaction, now_ms))
             case messages.EmergencySearch():
                 emergency_searches.require_clinician(state, request, member, now_ms)
                 self._budgets.spend(transaction, member, EMERGENCY_SEARCHES, now_ms)
                 entry = LookupLogEntry(now_ms, member, request.clinician)
                 box = emergency_searches.answer(transaction, state, wallet.identity, request, digest, entry)
-                return messages.Reply(box, registrations.is_complete(transaction, now_ms))
+                return messages.Reply(box, _has_complete_index(transaction, now_ms))
             case messages.Announce():
                 # Agreements must not use up the budget that a refusal needs.
                 self._budgets.spend(
@@ -151,10 +149,11 @@ class ExchangeService:
         from consilium.database import people, referrals
         from consilium.database.exchange import schema
         from consilium.database.jobs import failed_items
+        from consilium.ingest.matching import tables as journal_tables
         from consilium.node.services.patient_index import directory
 
         def run(database: Database) -> object:
-            for store in (schema, people, referrals, directory, failed_items):
+            for store in (schema, people, referrals, directory, failed_items, journal_tables):
                 database.prepare(store.SCHEMA)
             with database.write() as transaction:
                 return work(transaction)
@@ -202,3 +201,13 @@ class ExchangeService:
 
     def _is_signers_key(self, signer: bytes, key: bytes) -> bool:
         return identity.key_standing(self._requests.state(), signer, key, self._requests.clock()) is None
+
+
+def _has_complete_index(transaction: DatabaseTransaction, now_ms: int) -> bool:
+    """Return whether "no match" is final. Until a gateway has run, it is final only if there are no patients."""
+    from consilium.database.exchange import registrations, schema
+    from consilium.ingest.matching.tables import ACCOUNTS
+
+    if schema.setting(transaction, schema.NEEDS_INDEXING) is None:
+        return transaction.execute(ACCOUNTS.select().limit(1)).first() is None
+    return registrations.is_complete(transaction, now_ms)

@@ -253,7 +253,7 @@ def is_complete(transaction: DatabaseTransaction, now_ms: int) -> bool:
     )
     return (
         due_count < BACKLOG_ACCOUNTS
-        and schema.setting(transaction, schema.NEEDS_INDEXING) == ""
+        and not schema.setting(transaction, schema.NEEDS_INDEXING)
         and not transaction.execute(sa.select(is_stuck)).scalar()
     )
 
