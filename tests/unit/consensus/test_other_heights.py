@@ -11,9 +11,10 @@ from consilium.consensus.limits import (
 )
 from consilium.consensus.messages import VerifiedMessage, sign_prepare, verify_message
 from consilium.consensus.other_heights import OtherHeights
-from tests.unit.consensus.parts import BLOCK, CHAIN, KEYS, VALIDATORS
+from tests.unit.consensus.parts import BLOCK, CHAIN, KEYS, OTHER, VALIDATORS
 
 H = BLOCK.height
+PEERS = [number.to_bytes(4, "big") for number in range(PEERS_MAX)]
 
 
 def at(ms: int) -> Now:
@@ -82,3 +83,31 @@ def test_buffered_messages_of_another_validator_set_or_height_are_discarded() ->
     assert heights.advance(H, bytes(32)) == []
     heights.buffer(KEYS[0].public, prepare(0, 0))
     assert heights.advance(H + 1, VALIDATORS.hash) == []
+
+
+def test_a_tracked_peer_can_raise_its_height_when_the_table_is_full() -> None:
+    heights = OtherHeights()
+    for peer in PEERS:
+        heights.record_ahead(peer, 4)
+    heights.record_ahead(PEERS[5], 9)
+    assert heights.catch_up(3, 4, at(0)) == [CatchUp(3, PEERS[5])]
+
+
+def test_a_reply_to_a_tracked_peer_does_not_reset_the_rate_limit_of_another() -> None:
+    heights = OtherHeights()
+    for peer in PEERS[:-1]:
+        heights.help_lagging_peer(peer, 3, at(0))
+    for peer in (PEERS[0], PEERS[-1], PEERS[1]):  # The second reply fills the table.
+        assert heights.help_lagging_peer(peer, 3, at(ANSWER_EVERY_MS)) == [SendDecided(peer, 3)]
+    assert heights.help_lagging_peer(PEERS[0], 3, at(ANSWER_EVERY_MS)) == []
+
+
+def test_a_message_replaces_one_of_the_same_kind_and_view_in_a_full_buffer() -> None:
+    heights, sender = OtherHeights(), KEYS[0].public
+    first_votes = [prepare(0, view) for view in range(FUTURE_PER_VALIDATOR_MAX)]
+    for vote in first_votes:
+        heights.buffer(sender, vote)
+    replacement = sign_prepare(KEYS[0], CHAIN, H, 0, OTHER.hash)
+    heights.buffer(sender, verify_message(replacement, CHAIN, VALIDATORS))
+    assert heights.buffered_from(sender) == [replacement, *(vote.message for vote in first_votes[1:])]
+    assert heights.buffered_from(KEYS[1].public) == []

@@ -6,7 +6,9 @@ import pytest
 
 from consilium.consensus.messages import PreparedCertificate
 from consilium.consensus.promise import (
+    NEW_LOG,
     PROMISE_BYTES_MAX,
+    STALE_LOG,
     VOTES_BYTES_MAX,
     Promise,
     Votes,
@@ -117,3 +119,18 @@ def test_the_largest_votes_fit_their_size_limit() -> None:
 def test_a_vote_log_without_its_prepared_block_breaks_an_invariant() -> None:
     with pytest.raises(InvariantBroken):
         _ = Promise(Votes(H, 0, False, BLOCK.hash, BLOCK.hash, CERTIFICATE), []).prepared
+
+
+def test_a_prepare_in_a_later_view_does_not_claim_a_view_change_to_that_view() -> None:
+    changed = promise_view_change(no_promise(H), 1)
+    assert not promise_prepare(changed, 2, BLOCK).votes.changed
+
+
+def test_a_block_that_is_proposed_again_is_stored_once() -> None:
+    locked = promise_commit(promise_prepare(no_promise(H), 0, BLOCK), CERTIFICATE)
+    assert promise_prepare(locked, 1, BLOCK).proposals == [BLOCK]
+
+
+def test_the_markers_of_a_new_and_a_stale_log_keep_their_stored_bytes() -> None:
+    assert codec.encode(NEW_LOG.votes) == bytes.fromhex("96 00 00 c2 c0 c0 c0")
+    assert codec.encode(STALE_LOG.votes) == bytes.fromhex("96 00 00 c3 c0 c0 c0")

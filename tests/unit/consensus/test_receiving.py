@@ -144,6 +144,14 @@ def test_a_quorum_of_commits_produces_a_commit_certificate() -> None:
     assert (here.commit_certificate.view, here.commit_certificate.block_hash) == (1, BLOCK.hash)
 
 
+def test_a_later_commit_for_another_block_does_not_discard_the_commit_certificate() -> None:
+    here = opened()
+    for key in KEYS[:3]:
+        record_message(here, sign_commit(key, CHAIN, H, 0, BLOCK.hash), None)
+    record_message(here, sign_commit(KEYS[3], CHAIN, H, 0, OTHER.hash), None)
+    assert here.commit_certificate == commit_certificate(BLOCK, 0, [0, 1, 2])
+
+
 def test_a_replica_never_records_itself_as_the_last_voter() -> None:
     here = opened()
     record_message(here, sign_prepare(KEYS[1], CHAIN, H, 0, BLOCK.hash), KEYS[1].public)

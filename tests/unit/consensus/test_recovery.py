@@ -30,14 +30,16 @@ from consilium.consensus.messages import (
     sign_prepare,
     sign_view_change,
 )
-from consilium.consensus.promise import no_promise, promise_prepare, promise_view_change
+from consilium.consensus.promise import no_promise, promise_commit, promise_prepare, promise_view_change
 from consilium.consensus.recovery import (
     CONFIRMATIONS_MAX,
     NOTICE_BYTES_MAX,
     RECOVERY_BYTES_MAX,
+    Confirmation,
     Notice,
     Recovery,
     SignedPlan,
+    approve,
     confirm,
     merge,
     verify_recovery,
@@ -52,9 +54,11 @@ from tests.unit.consensus.parts import (
     CHAIN,
     CONTEXT,
     KEYS,
+    STRANGER,
     commit_certificate,
     keys_of,
     prepared,
+    prepared_certificate,
 )
 from tests.unit.consensus.recovery_fixtures import MEMBERS, PLAN, certificate, plan_of
 from tests.unit.consensus.replica_rules_fixtures import CONFIG, NOW, H, received
@@ -105,6 +109,13 @@ def test_a_replica_does_not_vote_at_or_below_the_recovery_base_or_once_suspended
     suspended = Replica(KEYS[1], RECOVERED, None, CONFIG)
     suspended.suspend()
     assert votes_of(suspended, *proposal(VIEW)) == []
+
+
+def test_a_commit_vote_that_a_recovery_discarded_does_not_seal_its_height():
+    voted = promise_prepare(no_promise(H), 0, BLOCK)
+    committed = promise_commit(voted, prepared_certificate(BLOCK, 0, [0, 1, 2]))
+    assert Replica(KEYS[1], CONTEXT, committed, CONFIG).sealed_height == H
+    assert Replica(KEYS[1], RECOVERED, committed, CONFIG).sealed_height == H - 1
 
 
 def test_a_view_change_never_enters_the_next_generation():
@@ -167,6 +178,37 @@ def test_a_confirmation_counts_only_with_a_key_of_its_institution():
     assert merge(certificate(), offered, current).confirmed_by == [institution]
 
 
+def test_confirmations_from_a_quorum_of_either_validator_set_end_the_hold():
+    shrunk = ValidatorSet(MEMBERS.validators[3:])
+    assert certificate(confirming=(0, 1)).holds_releases(None, shrunk)
+    assert not certificate(confirming=(0, 1, 2)).holds_releases(None, shrunk)
+    assert not certificate(confirming=(3,)).holds_releases(None, shrunk)
+
+
+def test_merging_keeps_the_signatures_of_both_certificates():
+    stored, offered = certificate(signers=4, confirming=(0,)), certificate(confirming=(1,))
+    assert merge(None, offered, MEMBERS) == offered
+    assert merge(stored, offered, MEMBERS) == certificate(signers=4, confirming=(0, 1))
+
+
+def test_a_confirmation_with_the_key_in_the_plan_prevails_over_one_with_a_replacement_key():
+    institution = bytes([0]) * 16
+    current = ValidatorSet([Validator(STRANGER.public, institution), *MEMBERS.validators[1:]])
+    original = certificate(confirming=(0,))
+    rotated = replace(original, confirmations=[confirm(STRANGER, institution, PLAN)])
+    assert merge(original, rotated, current) == original
+    assert merge(rotated, original, current) == original
+
+
+def test_merging_never_exceeds_the_limit_on_confirmations():
+    signature = bytes(64)
+    former_members = [Validator(bytes(32), b"former %9d" % number) for number in range(CONFIRMATIONS_MAX)]
+    full = replace(
+        certificate(), confirmations=[Confirmation(member, signature) for member in former_members]
+    )
+    assert len(merge(full, certificate(confirming=(0,)), MEMBERS).confirmations) == CONFIRMATIONS_MAX
+
+
 VALID = certificate(1, confirming=(0,))
 FORGED = {
     "too few": certificate(signers=2),
@@ -184,6 +226,28 @@ def test_an_altered_certificate_is_rejected(name):
     verify_recovery(VALID, CHAIN)
     with pytest.raises(PeerFault):
         verify_recovery(FORGED[name], CHAIN)
+
+
+@pytest.mark.parametrize(
+    "plan",
+    [replace(PLAN, chain_id=bytes(32)), plan_of(7, base_generation=7), plan_of(7, base_generation=8)],
+    ids=["another chain", "same generation", "earlier generation"],
+)
+def test_an_approved_plan_must_start_a_later_generation_of_this_chain(plan):
+    approvals = [approve(key, plan, witness=False) for key in KEYS]
+    with pytest.raises(PeerFault, match="another chain, or does not start a later generation"):
+        verify_recovery(Recovery(plan, VALID.validators, approvals, []), CHAIN)
+
+
+def test_a_certificate_that_lists_a_validator_twice_is_rejected():
+    with pytest.raises(PeerFault, match="invalid validator set"):
+        verify_recovery(replace(VALID, validators=VALID.validators * 2), CHAIN)
+
+
+def test_an_approval_from_a_non_validator_is_rejected_even_beside_a_quorum():
+    approvals = [*VALID.approvals, approve(STRANGER, PLAN, witness=True)]
+    with pytest.raises(PeerFault, match="outside its validator set"):
+        verify_recovery(replace(VALID, approvals=approvals), CHAIN)
 
 
 def test_the_largest_messages_fit_their_limits():
@@ -205,3 +269,15 @@ def test_a_recovery_has_room_for_exactly_two_full_sets_of_confirmations():
     too_many = replace(full, confirmations=[*full.confirmations, full.confirmations[0]])
     with pytest.raises(Refused):
         codec.decode(codec.encode(too_many), Recovery, RECOVERY_BYTES_MAX)
+
+
+def test_the_size_limits_that_peers_enforce_keep_their_values():
+    assert (RECOVERY_BYTES_MAX, NOTICE_BYTES_MAX) == (26_176, 384)
+
+
+@pytest.mark.parametrize("field", ["validators", "approvals"])
+def test_a_decoded_recovery_has_at_least_one_validator_and_one_approval(field):
+    smallest = replace(VALID, **{field: getattr(VALID, field)[:1]})
+    assert codec.decode(codec.encode(smallest), Recovery, RECOVERY_BYTES_MAX) == smallest
+    with pytest.raises(Refused):
+        codec.decode(codec.encode(replace(VALID, **{field: []})), Recovery, RECOVERY_BYTES_MAX)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from consilium.consensus.context import make_block
 from consilium.consensus.io import (
     Advanced,
@@ -15,6 +17,9 @@ from consilium.consensus.io import (
     HoldBatches,
     Now,
     PeerHeight,
+    Persist,
+    ProposalBuilt,
+    Report,
     SendDecided,
     SetTimer,
     Started,
@@ -25,13 +30,15 @@ from consilium.consensus.io import (
 )
 from consilium.consensus.limits import CENSORED_HEIGHTS, CENSORED_MAX
 from consilium.consensus.messages import (
+    Decided,
+    Message,
     ViewChange,
     sign_commit,
     sign_pre_prepare,
     sign_prepare,
     sign_view_change,
 )
-from consilium.consensus.promise import no_promise, promise_prepare
+from consilium.consensus.promise import no_promise, promise_commit, promise_prepare, promise_view_change
 from consilium.consensus.replica import Replica
 from consilium.consensus.round import Phase
 from tests.unit.consensus.parts import (
@@ -39,13 +46,17 @@ from tests.unit.consensus.parts import (
     CHAIN,
     CONTEXT,
     KEYS,
+    OTHER,
     TIME_MS,
     VALIDATORS,
+    commit_certificate,
     context_of,
     justification,
     prepared,
 )
 from tests.unit.consensus.replica_rules_fixtures import CONFIG, NOW, H as H, received
+
+DECISION = Decided(BLOCK, commit_certificate(BLOCK, 0, [1, 2, 3]))
 
 
 def replica(who: int = 1) -> Replica:
@@ -58,6 +69,10 @@ def changes(effects: list[Effect]) -> list[int]:
     """The views that a view change was said for."""
     spoken = [effect.message for effect in effects if isinstance(effect, Broadcast)]
     return [message.view for message in spoken if isinstance(message, ViewChange)]
+
+
+def after(delay_ms: int) -> Now:
+    return Now(NOW.monotonic_ms + delay_ms, NOW.wall_ms)
 
 
 def batch(number: int) -> bytes:
@@ -204,3 +219,105 @@ def test_a_commit_vote_raises_the_height_that_freshness_responses_report() -> No
     assert (backup.phase, backup.sealed_height) == (Phase.PREPARING, H - 1)
     backup.step(received(sign_prepare(KEYS[2], CHAIN, H, 0, BLOCK.hash)), NOW)
     assert (backup.phase, backup.sealed_height) == (Phase.COMMITTING, H)
+
+
+def test_a_commit_vote_above_a_truncated_chain_still_seals_its_height() -> None:
+    block = make_block(context_of(height=H + 2), [batch(1)], TIME_MS + 5, VALIDATORS.keys[0])
+    voted = promise_prepare(no_promise(H + 2), 0, block)
+    committed = promise_commit(voted, prepared(block, 0).certificate)
+    assert Replica(KEYS[1], CONTEXT, voted, CONFIG).sealed_height == H - 1
+    assert Replica(KEYS[1], CONTEXT, committed, CONFIG).sealed_height == H + 2
+    assert Replica(KEYS[1], context_of(height=H + 5), committed, CONFIG).sealed_height == H + 4
+
+
+def test_a_replica_votes_only_with_its_own_key_and_not_while_it_is_paused() -> None:
+    backup = replica()
+    assert backup.votes_with(KEYS[1].public)
+    assert not backup.votes_with(KEYS[2].public)
+    backup.is_paused = True
+    assert not backup.can_vote
+    assert not backup.votes_with(KEYS[1].public)
+
+
+def test_a_replica_that_is_suspended_while_its_view_timer_runs_requests_no_view_change() -> None:
+    backup = replica()
+    backup.step(WorkPending(True), NOW)
+    backup.suspend()
+    assert changes(backup.step(TimerFired(TimerKind.VIEW), after(CONFIG.view_timeout_ms))) == []
+
+
+def test_a_replica_that_has_just_started_does_not_answer_late_votes() -> None:
+    assert replica().step(PeerHeight(KEYS[2].public, H - 1), NOW) == []
+
+
+def test_a_censored_batch_does_not_end_a_later_view() -> None:
+    backup = replica(2)
+    assert changes(backup.step(Censored(batch(1)), NOW)) == [1]
+    for who in (1, 3):
+        assert changes(backup.step(received(sign_view_change(KEYS[who], CHAIN, H, 1, None)), NOW)) == []
+    assert (backup.view, backup.phase) == (1, Phase.AWAITING)
+
+
+def test_a_justified_proposal_completes_a_view_change_whose_other_messages_were_lost() -> None:
+    backup, lock = (
+        Replica(KEYS[2], CONTEXT, promise_view_change(no_promise(H), 1), CONFIG),
+        prepared(BLOCK, 0),
+    )
+    backup.step(Started(), NOW)
+    assert backup.phase is Phase.CHANGING
+    reason = justification(1, {0: lock, 1: None, 3: None}, lock.certificate)
+    backup.step(received(sign_pre_prepare(KEYS[1], CHAIN, 1, BLOCK, reason)), NOW)
+    assert (backup.view, backup.phase) == (1, Phase.HOLDING)
+
+
+def test_the_primary_has_one_request_to_build_a_proposal_at_a_time() -> None:
+    primary = replica(0)
+    assert BuildProposal(H, 0) in primary.step(WorkPending(True), NOW)
+    assert primary.step(WorkPending(True), NOW) == []
+
+
+def test_a_proposal_that_is_built_after_the_decision_is_discarded() -> None:
+    primary = replica(0)
+    assert BuildProposal(H, 0) in primary.step(WorkPending(True), NOW)
+    primary.step(received(DECISION), NOW)
+    assert primary.step(ProposalBuilt(H, 0, (batch(1),)), NOW) == []
+    assert primary.phase is Phase.DECIDING
+
+
+def test_a_built_proposal_gives_way_to_a_prepared_block_that_arrived_during_a_pause() -> None:
+    primary = replica(1)
+    primary.step(WorkPending(True), NOW)
+    for who in (2, 3):
+        effects = primary.step(received(sign_view_change(KEYS[who], CHAIN, H, 1, None)), NOW)
+    assert BuildProposal(H, 1) in effects
+    primary.is_paused = True
+    primary.step(received(sign_view_change(KEYS[0], CHAIN, H, 1, prepared(BLOCK, 0, [0, 2, 3]))), NOW)
+    primary.is_paused = False
+    effects = primary.step(ProposalBuilt(H, 1, (batch(1),)), NOW)
+    effects += primary.step(BatchesHeld(BLOCK.hash), NOW)
+    assert [effect.message.block for effect in effects if isinstance(effect, Broadcast)] == [BLOCK]
+
+
+def test_a_repeated_decision_does_not_request_its_batches_again() -> None:
+    backup = replica()
+    assert any(isinstance(effect, HoldBatches) for effect in backup.step(received(DECISION), NOW))
+    assert backup.step(received(DECISION), NOW) == []
+
+
+@pytest.mark.parametrize(
+    "message", [sign_pre_prepare(KEYS[0], CHAIN, 0, BLOCK, None), DECISION], ids=["proposed", "decided"]
+)
+def test_the_resend_timer_requests_missing_batches_again(message: Message) -> None:
+    backup = replica()
+    (request,) = [effect for effect in backup.step(received(message), NOW) if isinstance(effect, HoldBatches)]
+    assert request in backup.step(TimerFired(TimerKind.RESEND), after(CONFIG.resend_first_ms))
+
+
+def test_a_replica_reports_an_equivocation_that_its_own_view_change_reveals_before_sending_it() -> None:
+    """Its vote log holds the primary's prepare for one block, and the primary now sends a prepare for another."""
+    committed = promise_commit(promise_prepare(no_promise(H), 0, BLOCK), prepared(BLOCK, 0).certificate)
+    backup = Replica(KEYS[2], CONTEXT, committed, CONFIG)
+    backup.step(Started(), NOW)
+    backup.step(received(sign_prepare(KEYS[0], CHAIN, H, 0, OTHER.hash)), NOW)
+    effects = backup.step(TimerFired(TimerKind.VIEW), after(CONFIG.view_timeout_ms))
+    assert [type(effect) for effect in effects[:3]] == [Persist, Report, Broadcast]

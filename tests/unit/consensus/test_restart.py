@@ -51,7 +51,7 @@ from consilium.consensus.restart import (
     verify_status,
 )
 from consilium.ledger import codec
-from consilium.ledger.errors import PeerFault
+from consilium.ledger.errors import PeerFault, Refused
 from consilium.ledger.validators import Validator, ValidatorSet
 from tests.unit.consensus.parts import (
     BLOCK,
@@ -167,6 +167,11 @@ def test_a_reported_view_change_with_a_different_claim_makes_the_log_stale() -> 
     changed = promise_view_change(sealed, 1)
     assert covers(changed, compact_vote(sign_view_change(OWN, CHAIN, H, 1, changed.prepared)))
     assert not covers(changed, compact_vote(sign_view_change(OWN, CHAIN, H, 1, None)))
+
+
+def test_a_log_without_a_view_change_does_not_cover_one_to_its_own_view() -> None:
+    joined_by_proposal = promise_prepare(no_promise(H), 1, BLOCK)
+    assert not covers(joined_by_proposal, compact_vote(sign_view_change(OWN, CHAIN, H, 1, None)))
 
 
 # --- answers --------------------------------------------------------------------------------------------------------
@@ -317,6 +322,20 @@ def test_the_minimum_voting_height_is_safe_however_many_validators_lost_their_lo
         assert verdict.floor > height
 
 
+def test_a_sole_validator_with_an_intact_log_needs_no_peer() -> None:
+    sets, statuses = (set_of([OWN]), set_of([OWN])), {OWN.public: VerifiedStatus(4)}
+    assert judge(no_promise(5), statuses, sets, OWN.public) == Verdict(VoteLogState.INTACT, 5, 4)
+
+
+@pytest.mark.parametrize(
+    ("tip", "has_vote_log", "counts"), [(4, True, True), (5, True, True), (6, True, False), (4, False, False)]
+)
+def test_a_status_counts_only_with_a_vote_log_and_a_tip_that_the_requester_has_reached(
+    tip: int, has_vote_log: bool, counts: bool
+) -> None:
+    assert VerifiedStatus(tip, (), has_vote_log).counted_up_to(5) == VerifiedStatus(tip, (), counts)
+
+
 def test_merging_statuses_keeps_the_votes_that_were_reported_earlier() -> None:
     one, other = (compact_vote(sign_prepare(OWN, CHAIN, height, 0, bytes(32))) for height in (5, 6))
     later = VerifiedStatus(7, (other,), True).merged_with(VerifiedStatus(6, (one,), False))
@@ -366,6 +385,19 @@ def test_a_status_with_a_forged_vote_or_tip_is_rejected() -> None:
     assert verify_status(status(header=genesis, certificate=None), OWN.public, CHAIN, SETS) == VerifiedStatus(
         0
     )
+
+
+def test_a_status_with_the_genesis_header_of_another_chain_is_rejected() -> None:
+    genesis = msgspec.structs.replace(BLOCK.header, height=0, chain_id=bytes(32))
+    with pytest.raises(PeerFault, match="another chain"):
+        verify_status(status(header=genesis, certificate=None), OWN.public, CHAIN, SETS)
+
+
+@pytest.mark.parametrize("kind", [min(VoteKind) - 1, max(VoteKind) + 1])
+def test_a_status_with_an_unknown_kind_of_vote_cannot_be_decoded(kind: int) -> None:
+    raw = codec.encode(status(said=[CompactVote(kind, H, 0, bytes(32), bytes(64))]))
+    with pytest.raises(Refused):
+        codec.decode(raw, Status, STATUS_BYTES_MAX)
 
 
 def test_the_requesters_commits_and_prepares_are_extracted_from_certificates() -> None:

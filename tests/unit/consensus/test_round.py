@@ -68,6 +68,13 @@ def test_entering_a_view_counts_failed_views_up_to_a_limit() -> None:
     assert here.failures == FAILURES_MAX
 
 
+def test_entering_a_view_abandons_the_request_to_build_a_proposal() -> None:
+    here = open_round(CONTEXT, None, None, 0, 0)
+    here.is_building = True
+    here.enter(1, Phase.CHANGING)
+    assert not here.is_building
+
+
 def test_a_block_is_found_in_the_vote_log() -> None:
     here = open_round(CONTEXT, promise_view_change(LOCKED, 1), None, 0, 0)
     assert here.find_block(BLOCK.hash) == BLOCK

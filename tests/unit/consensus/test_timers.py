@@ -6,10 +6,11 @@ import pytest
 
 from consilium.consensus.io import CancelTimer, Now, SetTimer, TimerKind
 from consilium.consensus.limits import HEARTBEAT_GRACE_MS, ReplicaConfig
+from consilium.consensus.messages import sign_pre_prepare
 from consilium.consensus.round import Phase, Proposal, open_round
 from consilium.consensus.timers import ReplicaStatus, Timers, required_timers
 from consilium.ledger.block import HEARTBEAT_MS
-from tests.unit.consensus.parts import BLOCK, CONTEXT, TIME_MS, context_of
+from tests.unit.consensus.parts import BLOCK, CHAIN, CONTEXT, KEYS, TIME_MS, context_of
 
 CONFIG = ReplicaConfig()
 NOW = Now(1_000, TIME_MS + 100)
@@ -105,3 +106,33 @@ def test_no_timer_runs_while_the_host_commits() -> None:
 def test_failures_lengthen_the_view_timer() -> None:
     here = open_round(CONTEXT, None, None, 2, 0)
     assert dict(required_timers(here, BUSY, NOW, CONFIG))[TimerKind.VIEW] == NOW.monotonic_ms + 1_350
+
+
+def test_the_view_timer_restarts_only_when_the_view_changes() -> None:
+    timers, here, later = Timers(), open_round(CONTEXT, None, None, 0, 0), Now(1_100, NOW.wall_ms)
+    assert SetTimer(TimerKind.VIEW, 1_600) in timers.update(here, BUSY, NOW, CONFIG)
+    assert timers.update(here, BUSY, later, CONFIG) == []
+    here.enter(1, Phase.AWAITING)
+    restarted = [CancelTimer(TimerKind.VIEW), SetTimer(TimerKind.VIEW, 2_000)]
+    assert timers.update(here, BUSY, later, CONFIG) == restarted
+
+
+def test_an_observer_runs_the_resend_timer_while_it_fetches_a_decided_block() -> None:
+    observer = ReplicaStatus(can_vote=False, is_primary=False, work_pending=False, any_ahead=False)
+    assert wanted(Phase.AWAITING, observer)[TimerKind.RESEND] is None
+    assert wanted(Phase.DECIDING, observer)[TimerKind.RESEND] == NOW.monotonic_ms + CONFIG.resend_first_ms
+
+
+def test_an_idle_replica_runs_the_view_timer_once_it_has_accepted_a_proposal() -> None:
+    assert wanted(Phase.PREPARING, IDLE)[TimerKind.VIEW] is not None
+
+
+def test_an_idle_replica_runs_the_view_timer_for_a_proposal_that_it_has_not_accepted() -> None:
+    here = open_round(CONTEXT, None, None, 0, 0)
+    here.tallies.add(sign_pre_prepare(KEYS[0], CHAIN, 0, BLOCK, None))
+    assert dict(required_timers(here, IDLE, NOW, CONFIG))[TimerKind.VIEW] is not None
+
+
+def test_the_view_timer_does_not_run_during_the_grace_period_of_a_heartbeat() -> None:
+    almost_overdue = Now(1_000, TIME_MS + HEARTBEAT_MS + HEARTBEAT_GRACE_MS - 1)
+    assert wanted(Phase.AWAITING, IDLE, almost_overdue)[TimerKind.VIEW] is None

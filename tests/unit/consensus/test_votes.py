@@ -70,6 +70,13 @@ def test_the_requested_view_matches_the_reference_implementation(
     assert book.requested_view(count) == max(views, default=0)
 
 
+def test_the_highest_view_change_of_each_validator_counts() -> None:
+    book = VoteTallies(VALIDATORS)
+    for view in (1, 3, 2):
+        book.add(sign_view_change(KEYS[2], CHAIN, H, view, None))
+    assert book.requested_view(1) == 3
+
+
 def test_tally_memory_is_bounded_whatever_one_validator_sends() -> None:
     tally: Tally[Prepare] = Tally(VALIDATORS)
     for view in [*range(1_000), 2**63 - 1, 5, 2**40]:
