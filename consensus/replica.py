@@ -137,9 +137,10 @@ class Replica:
         if self._round.promise.votes.prepared is not None:
             return self.height
         vote_log = self._persisted_promise
-        if vote_log is None or vote_log.votes.prepared is None or vote_log.height <= self.height:
+        if vote_log is None or vote_log.votes.prepared is None:
             return self.height - 1
-        return vote_log.height
+        is_ahead = (vote_log.height, vote_log.generation) > (self.height, self._round.context.generation)
+        return vote_log.height if is_ahead else self.height - 1
 
     @property
     def primary(self) -> bytes:

@@ -9,7 +9,7 @@ from types import ModuleType
 
 import pytest
 
-from consilium.consensus import evidence, generations, limits, messages, promise, restart
+from consilium.consensus import evidence, generations, limits, messages, promise, recovery, restart
 from consilium.ledger import block, validators, weight
 from consilium.node.consensus import censorship, driver, inbox, lagging_peers
 from consilium.storage import promise as promise_file
@@ -38,7 +38,7 @@ def documented(table: str) -> dict[str, Fraction]:
 MODULES = [
     *(
         (module, OF_THE_MACHINE)
-        for module in (limits, messages, evidence, generations, promise, restart, validators)
+        for module in (limits, messages, evidence, generations, promise, recovery, restart, validators)
     ),
     *((module, OF_A_BLOCK) for module in (block, weight)),
     *((module, OF_THE_HOST) for module in (censorship, driver, inbox, lagging_peers, promise_file)),

@@ -118,6 +118,12 @@ def test_a_commit_vote_that_a_recovery_discarded_does_not_seal_its_height():
     assert Replica(KEYS[1], RECOVERED, committed, CONFIG).sealed_height == H - 1
 
 
+def test_a_commit_vote_after_a_recovery_that_the_replica_has_forgotten_seals_its_height():
+    voted = promise_prepare(no_promise(H, RECOVERED.generation), VIEW, BLOCK)
+    committed = promise_commit(voted, prepared_certificate(BLOCK, VIEW, [0, 1, 2]))
+    assert Replica(KEYS[1], CONTEXT, committed, CONFIG).sealed_height == H
+
+
 def test_a_view_change_never_enters_the_next_generation():
     last = GENERATION_VIEWS - 1
     replica = Replica(KEYS[1], CONTEXT, promise_view_change(no_promise(H), last), CONFIG)
@@ -269,10 +275,6 @@ def test_a_recovery_has_room_for_exactly_two_full_sets_of_confirmations():
     too_many = replace(full, confirmations=[*full.confirmations, full.confirmations[0]])
     with pytest.raises(Refused):
         codec.decode(codec.encode(too_many), Recovery, RECOVERY_BYTES_MAX)
-
-
-def test_the_size_limits_that_peers_enforce_keep_their_values():
-    assert (RECOVERY_BYTES_MAX, NOTICE_BYTES_MAX) == (26_176, 384)
 
 
 @pytest.mark.parametrize("field", ["validators", "approvals"])
