@@ -148,12 +148,12 @@ class ExchangeService:
     def _write(self, work: Callable[[DatabaseTransaction], object]) -> object:
         from consilium.database import people, referrals
         from consilium.database.exchange import schema
-        from consilium.database.jobs import failed_items
+        from consilium.database.jobs import failed_items, status_reports
         from consilium.ingest.matching import tables as journal_tables
         from consilium.node.services.patient_index import directory
 
         def run(database: Database) -> object:
-            for store in (schema, people, referrals, directory, failed_items, journal_tables):
+            for store in (schema, people, referrals, directory, failed_items, status_reports, journal_tables):
                 database.prepare(store.SCHEMA)
             with database.write() as transaction:
                 return work(transaction)

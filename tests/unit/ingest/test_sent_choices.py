@@ -17,7 +17,7 @@ from consilium.client.operations.network.history import consents_of
 from consilium.config.sections.gateway import Hl7Sender
 from consilium.database.exchange import forms, registrations, work
 from consilium.database.exchange.schema import REGISTRATIONS
-from consilium.database.jobs import failed_items
+from consilium.database.jobs import failed_items, status_reports
 from consilium.database.jobs.failed_items import JobItem
 from consilium.formats import dates
 from consilium.gateway.protocols.mllp.frames import Frame
@@ -69,10 +69,19 @@ class Ward(Sources):
         with self.database.read() as transaction:
             return forms.of_account(transaction, self.account())
 
-    def has_complete_index(self, after_ms=0):
-        self.database.prepare(failed_items.SCHEMA)
-        with self.database.read() as transaction:
-            return registrations.is_complete(transaction, self.session.clock_ms + after_ms)
+    def has_complete_index(self, after_ms=0, *, has_gateway=True):
+        now_ms = self.session.clock_ms + after_ms
+        report = {
+            "holder": "1",
+            "process": "gateway",
+            "reported_ms": now_ms if has_gateway else 0,
+            "jobs": "[]",
+        }
+        for store in (failed_items, status_reports):
+            self.database.prepare(store.SCHEMA)
+        with self.database.write() as transaction:
+            transaction.upsert(status_reports.REPORTS, report)
+            return registrations.is_complete(transaction, now_ms)
 
     async def let_time_pass(self):
         """Commit a block, because a refusal wins over an agreement of the same time."""
@@ -289,12 +298,13 @@ async def test_indexing_changes_nothing_in_a_dry_run_and_continues_after_an_outa
     )
 
 
-@pytest.mark.parametrize("code", ["records.unknown_compartment", "vault.repairing", "vault.damaged"])
+@pytest.mark.parametrize("code", ["records.unknown_compartment", "vault.repairing"])
 async def test_the_index_is_incomplete_until_every_account_has_been_queued(ward, report, code):
+    await ward.run(index_command.index, report)
     with ward.database.write() as transaction:
         transaction.execute(REGISTRATIONS.delete())
     with mock.patch.object(exchange_backfill, "queue_registration", side_effect=Refused(code)):
-        if code.startswith("vault."):
+        if code == "vault.repairing":
             with pytest.raises(Refused, match=r"vault\.repairing"):
                 await ward.run(index_command.index, report)
         else:
@@ -305,17 +315,17 @@ async def test_the_index_is_incomplete_until_every_account_has_been_queued(ward,
     assert ward.has_complete_index()
 
 
-async def test_the_index_is_incomplete_while_the_gateway_keeps_failing_to_index_an_account(ward, report):
+async def test_the_index_is_incomplete_while_no_gateway_manages_to_index_a_waiting_account(ward, report):
     await ward.run(index_command.index, report)
     item = JobItem(work.JOB, b"item", ward.database.patient_ref(ward.account()), b"", None, False)
-    assert ward.has_complete_index()
+    assert (ward.has_complete_index(), ward.has_complete_index(has_gateway=False)) == (True, False)
     with ward.database.write() as transaction:
         failed_items.record(transaction, item, Refused("rpc.timeout"), ward.session.clock_ms)
     assert ward.has_complete_index()
     assert not ward.has_complete_index(after_ms=2 * registrations.FAILING_MS_MAX)
     with ward.database.write() as transaction:
         registrations.change(transaction, ward.account(), partial(replace, outcome="indexed"))
-    assert ward.has_complete_index(after_ms=2 * registrations.FAILING_MS_MAX)
+    assert ward.has_complete_index(after_ms=2 * registrations.FAILING_MS_MAX, has_gateway=False)
 
 
 async def test_indexing_reads_a_chart_for_which_an_early_release_stored_no_fingerprints(ward, report):

@@ -56,13 +56,13 @@ async def index(
         accounts = await asyncio.to_thread(exchange_backfill.unindexed_accounts, journal)
         failed_count = 0
         if accounts and not dry_run:
-            await database.run(exchange_backfill.note_first_start, journal)
+            await database.run(exchange_backfill.note_queueing, journal, is_complete=False)
             await audit(database, f"indexing of {plural(len(accounts), 'registration')}: started", by)
             failed_count = await _queue_all(session, journal, accounts, report)
         if failed_count:
             report.note("The other providers count your index as incomplete until a run skips no account.")
         elif not dry_run:
-            await database.run(exchange_backfill.note_all_queued, journal)
+            await database.run(exchange_backfill.note_queueing, journal, is_complete=True)
         if rule is None:
             report.note("The gateway indexes nobody until the members have chosen a default for sharing.")
         elif not dry_run and (await _outcome_counts(database))["waiting"]:
@@ -98,7 +98,7 @@ async def _queue_all(
                 *(queue_registration(session, journal, account) for account in batch), return_exceptions=True
             )
             for account, error in zip(batch, errors, strict=True):
-                if isinstance(error, Refused) and error.code in ("vault.repairing", "vault.damaged"):
+                if isinstance(error, Refused) and error.code == "vault.repairing":
                     repairing_count += 1
                 elif isinstance(error, Refused) and not is_transient_error(error):
                     report.note(f"The account {account.hex()} was skipped: {error.words}")

@@ -112,10 +112,10 @@ def note_first_start(journal: IntakeJournal) -> None:
         schema.put_setting(transaction, schema.NEEDS_INDEXING, "yes" if has_older_patients else "")
 
 
-def note_all_queued(journal: IntakeJournal) -> None:
-    """Note that every existing patient has a registration. This blocks."""
+def note_queueing(journal: IntakeJournal, *, is_complete: bool) -> None:
+    """Note whether every existing patient has a registration. This blocks."""
     with journal.database.write() as transaction:
-        schema.put_setting(transaction, schema.NEEDS_INDEXING, "")
+        schema.put_setting(transaction, schema.NEEDS_INDEXING, "" if is_complete else "yes")
 
 
 async def queue_registration(session: Session, journal: IntakeJournal, account: bytes) -> None:

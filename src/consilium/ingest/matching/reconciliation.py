@@ -40,7 +40,8 @@ if TYPE_CHECKING:  # The SDK uses this module without loading the database layer
 
 READ_AT_ONCE_MAX: Final = 16
 """The number of records that are decrypted together, which bounds the memory."""
-_UNREADABLE: Final = ("vault.unknown", "vault.deleted", "vault.oversized", "sealing.", "erasure.")
+_REPAIRABLE: Final = ("vault.unknown", "vault.damaged")
+_UNREADABLE: Final = (*_REPAIRABLE, "vault.deleted", "vault.oversized", "sealing.", "erasure.")
 _FHIR_JSON: Final = "application/fhir+json"
 
 
@@ -83,7 +84,7 @@ async def read_own_record(
     try:
         decrypted_record = await open_own(session, record_id, record)
     except Refused as refusal:
-        if refusal.code == "vault.unknown" and not skips_missing:
+        if refusal.code in _REPAIRABLE and not skips_missing:
             await require_repaired(session, [record_id])
             return await read_own_record(session, record_id, skips_missing=True)  # It may have just arrived.
         if refusal.code.startswith(_UNREADABLE):
