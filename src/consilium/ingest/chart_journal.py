@@ -19,6 +19,7 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
 from consilium.database.filings import FOLLOWED_TYPES
 from consilium.database.people import People
+from consilium.formats.fhir.patient_details import is_deceased
 from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.interrupted_imports import BundleOutbox, Closing, settle_chart
@@ -28,7 +29,7 @@ from consilium.ingest.matching.chart_changes import DeduplicationResult, Numbere
 from consilium.ingest.matching.chart_summaries import ChartSummary
 from consilium.ingest.matching.discarded_records import forget_discarded, may_have_lost_blocks
 from consilium.ingest.matching.exchange_events import VISIT_TYPES
-from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint
+from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, parse
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.lost_records import lost_records
 from consilium.ingest.matching.reconciliation import reconcile
@@ -40,6 +41,7 @@ from consilium.ingest.queue import pending_parts
 from consilium.ingest.queue.tables import SCHEMA as QUEUE_SCHEMA
 from consilium.ingest.review.unresolved import hold_late_preliminaries, hold_unresolved
 from consilium.ingest.revisions import categories_of
+from consilium.ingest.validation.bundle import Entry
 from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ledger.errors import Refused
 
@@ -270,6 +272,8 @@ class ChartJournal:
         """
         if not changes.payloads:
             await self.observe(job.patient, changes)
+        if (changes.duplicates or changes.older) and any(map(_reports_death, job.bundle.entries)):
+            await recorded_care.recheck_deaths(self._session, self._journal, job.patient, changes.same)
         types = {entry.resource_type for entry in job.bundle.entries}
         types.update(deletion.kind for deletion in (job.run.deletions if job.run else ()))
         if followed_types := types & FOLLOWED_TYPES:
@@ -418,3 +422,7 @@ class ChartJournal:
         ):
             raise Refused("records.id_taken", f"bundle {bundle_id.hex()} was started with different records")
         return anchored_ids
+
+
+def _reports_death(entry: Entry) -> bool:
+    return entry.resource_type == "Patient" and b"deceased" in entry.raw and is_deceased(parse(entry.raw))

@@ -251,7 +251,8 @@ async def test_a_death_whose_first_import_failed_can_be_corrected(sources, monke
     assert not await is_dead(sources)
 
 
-async def test_a_death_stays_if_the_import_of_its_repetition_fails(sources):
+@pytest.mark.parametrize("is_death_repeated", [True, False])
+async def test_a_death_holds_if_the_import_of_an_update_fails(sources, is_death_repeated):
     dead_nora = NORA | {"deceasedBoolean": True}
     await send(sources, "file", export(dead_nora))
     with (
@@ -260,6 +261,14 @@ async def test_a_death_stays_if_the_import_of_its_repetition_fails(sources):
         ),
         pytest.raises(Refused, match="unreachable"),
     ):
-        await sources.file(export(dead_nora | {"gender": "other"}))
+        await sources.file(export((dead_nora if is_death_repeated else NORA) | {"gender": "other"}))
     await send(sources, "file", export(dead_nora))
     assert await is_dead(sources)
+
+
+async def test_an_old_file_does_not_bring_back_a_corrected_death(sources):
+    death = export(NORA | {"deceasedBoolean": True, "meta": {"lastUpdated": "2026-03-01T00:00:00Z"}})
+    correction = export(NORA | {"deceasedBoolean": False, "meta": {"lastUpdated": "2026-03-02T00:00:00Z"}})
+    for file in (death, correction, death):
+        await send(sources, "file", file)
+    assert not await is_dead(sources)

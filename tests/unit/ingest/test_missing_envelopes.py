@@ -19,6 +19,7 @@ from consilium.ingest.matching import catching_up
 from consilium.ingest.matching.exchange_backfill import load_registration
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.queue import leases, pending_parts, pipeline
+from consilium.ingest.queue.recorder import QueueRecorder
 from consilium.ledger.errors import Refused
 from tests.unit.ingest.correction_cases import PENICILLIN, adt, potassium
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
@@ -31,7 +32,7 @@ from tests.unit.ingest.repair_fixtures import (
     repair,
     send,
 )
-from tests.unit.ingest.sources import NORA, Sources, observation, person
+from tests.unit.ingest.sources import NORA, Sources, export, observation, person
 
 pytestmark = pytest.mark.integration
 
@@ -46,8 +47,18 @@ async def sources(opened):
         yield Sources(hospital)
 
 
+def notices_of(sources):
+    previews = Previews(sources.session, sources.journal)
+    return QueuedNotices(sources.session, sources.journal, previews, Mock(repeatable_work=nullcontext), None)
+
+
+def counts_as_dead(sources):
+    with sources.database.read() as transaction:
+        return bool(recorded_deaths.among(transaction, [sources.account()]))
+
+
 @asynccontextmanager
-async def without(sources, record_ids, *, is_lost=False):
+async def without(sources, record_ids, *, is_lost=False, code="vault.unknown"):
     """Remove some envelopes from the node. Yield an event that is set once somebody has asked who has them."""
     session, has_asked = sources.session, asyncio.Event()
     digests = {record.envelope for record in await session.states(records.RECORDS, record_ids)}
@@ -55,7 +66,7 @@ async def without(sources, record_ids, *, is_lost=False):
 
     async def remaining_envelope(digest):
         if digest in digests:
-            raise Refused("vault.unknown")
+            raise Refused(code)
         return await get_envelope(digest)
 
     async def durability_of(rpc, missing_ids):
@@ -98,27 +109,20 @@ async def test_a_routine_update_waits_and_keeps_a_reaction_and_a_death(sources):
     ],
 )
 async def test_a_death_and_its_correction_count_while_updates_wait(sources, recorded_death, updates):
-    def counts_as_dead():
-        with sources.database.read() as transaction:
-            return bool(recorded_deaths.among(transaction, [account]))
-
     await send(sources, "mllp", adt(1, death=recorded_death))
-    account, previews = sources.account(), Previews(sources.session, sources.journal)
-    notices = QueuedNotices(
-        sources.session, sources.journal, previews, Mock(repeatable_work=nullcontext), None
-    )
+    account, notices = sources.account(), notices_of(sources)
     async with without(sources, await record_ids(sources, "Patient")) as has_asked:
         for hour, (death, is_dead) in enumerate(updates, start=2):
             await sources.mllp(adt(hour, death=death).replace("Gale^", f"Gale{'-Marsh' * hour}^"))
             await has_asked.wait()
             await notices._handle(_Waiting(account, 0))
-            assert counts_as_dead() == is_dead
+            assert counts_as_dead(sources) == is_dead
         for _ in range(2):  # The second retry of the import has begun after the notice.
             has_asked.clear()
             await has_asked.wait()
-        assert counts_as_dead() == is_dead
+        assert counts_as_dead(sources) == is_dead
     await sources.drain()
-    assert counts_as_dead() == is_dead
+    assert counts_as_dead(sources) == is_dead
 
 
 async def test_waiting_patients_with_critical_results_leave_the_slots_to_the_others(opened, monkeypatch):
@@ -179,6 +183,31 @@ async def test_a_confidential_patient_stays_hidden_from_the_exchange(sources):
         with pytest.raises(Refused, match=REPAIRING):
             await load_registration(sources.session, sources.journal, sources.account())
     assert (await load_registration(sources.session, sources.journal, sources.account())).is_hidden
+
+
+@pytest.mark.parametrize("code", ["vault.unknown", "vault.damaged"])
+async def test_work_waits_for_an_unreadable_record_only_until_it_is_lost(sources, code):
+    await sources.rest(NORA)
+    (patient_id,) = await record_ids(sources, "Patient")
+    async with without(sources, [patient_id], code=code):
+        with pytest.raises(Refused, match=REPAIRING):
+            await read_own_record(sources.session, patient_id)
+    async with without(sources, [patient_id], code=code, is_lost=True):
+        assert await read_own_record(sources.session, patient_id) is None
+
+
+async def test_a_queued_death_ends_if_a_newer_file_overtakes_it(sources):
+    def version(day, **fields):
+        return NORA | {"meta": {"lastUpdated": f"2026-03-0{day}T00:00:00Z"}} | fields
+
+    await send(sources, "connector", version(1))
+    with patch.object(QueueRecorder, "record", side_effect=Refused("rpc.unreachable")):
+        await sources.connector(version(2, deceasedBoolean=True))
+        await notices_of(sources)._handle(_Waiting(sources.account(), 0))
+        assert counts_as_dead(sources)
+        await sources.file(export(version(3, deceasedBoolean=False)))
+    await sources.drain()
+    assert not counts_as_dead(sources)
 
 
 async def test_the_indexing_queues_the_other_patients_and_then_fails(sources, monkeypatch):

@@ -223,6 +223,20 @@ def forget_unwritten_deaths(
         _store_deaths(transaction, patient, stored_ids, set(filter(is_kept, stored_ids)), now_ms)
 
 
+def change_deaths(
+    transaction: DatabaseTransaction,
+    patient: bytes,
+    added_ids: Collection[bytes],
+    removed_ids: Collection[bytes],
+    now_ms: int,
+) -> None:
+    """Change which records report a death, unless the backfill has yet to read the chart. This blocks."""
+    if (stored_ids := recorded_deaths.records_of(transaction, patient)) is not None:
+        _store_deaths(
+            transaction, patient, stored_ids, stored_ids.difference(removed_ids).union(added_ids), now_ms
+        )
+
+
 def _store_deaths(
     transaction: DatabaseTransaction,
     patient: bytes,

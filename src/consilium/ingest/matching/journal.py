@@ -432,6 +432,14 @@ class IntakeJournal:
                 now_ms,
             )
 
+    def change_deaths(
+        self, identity: bytes, added_ids: Collection[bytes], removed_ids: Collection[bytes], now_ms: int
+    ) -> None:
+        """Durably change which records report a patient's death."""
+        with self.database.write() as transaction:
+            self._fence(transaction, self.database.patient_ref(identity))
+            care_events.change_deaths(transaction, identity, added_ids, removed_ids, now_ms)
+
     def recorded(self, identity: bytes) -> list[RecordFingerprint]:
         """Return the fingerprints of an account's records from finished imports, oldest first."""
         with self.database.read() as transaction:

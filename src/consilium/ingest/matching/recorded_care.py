@@ -16,6 +16,7 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
 from consilium.database.care_relationships import AFTER_CARE_MS, OPEN_DAYS_MAX
+from consilium.formats.fhir.patient_details import is_deceased
 from consilium.ingest.matching.care_events import CARE_TYPES, Version, with_names
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.journal import IntakeJournal
@@ -42,6 +43,27 @@ async def note_current(session: Session, journal: IntakeJournal, patient: bytes)
         _histories, journal, patient, (), _CURRENT_TYPES, session.clock_ms
     ):
         await _note(session, journal, patient, histories, await own_lines(session, patient), is_live=False)
+
+
+async def recheck_deaths(
+    session: Session, journal: IntakeJournal, patient: bytes, skipped_ids: Collection[bytes]
+) -> None:
+    """Note the deaths that the chart reports, and forget those in records that an import has skipped.
+
+    A death is noted before its record is written, and a correction ends it before the correction is written.
+    """
+    histories = await asyncio.to_thread(_histories, journal, patient, (), {"Patient"}, session.clock_ms)
+    reporting_ids = set()
+    for *_, newest in histories:
+        record = (
+            None if newest.withdrawal else await read_own_record(session, newest.record, skips_missing=True)
+        )
+        if record is not None and is_deceased(record.resource):
+            reporting_ids.add(newest.record)
+    skipped_ids = set(skipped_ids) - {version.record for versions in histories for version in versions}
+    await journal.database.write_grouped(
+        journal.change_deaths, patient, reporting_ids, skipped_ids, session.clock_ms
+    )
 
 
 def _histories(
