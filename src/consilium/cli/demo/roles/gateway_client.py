@@ -24,7 +24,7 @@ REQUEST_TIMEOUT: Final = aiohttp.ClientTimeout(total=120)
 TOKEN_MARGIN_S: Final = 60
 """The client logs in again this long before its token expires."""
 WHILE_BUSY: Final = Retry(first_s=1.0, max_s=5.0, within_s=300.0)
-"""On a busy computer, a gateway asks its client to repeat a request, and may take a minute to say so."""
+"""On a busy computer, a gateway asks its client to repeat a request, sometimes only after a minute."""
 ERROR_BYTES_MAX: Final = 600
 
 _encode = msgspec.json.Encoder(decimal_format="number").encode
