@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import itertools
 import threading
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from consilium.appkit import plugins
 from consilium.consensus.io import (
+    Advanced,
     BatchesHeld,
     Broadcast,
     BuildProposal,
@@ -19,6 +22,7 @@ from consilium.consensus.io import (
     Censored,
     Decide,
     Equivocation,
+    HoldBatches,
     MessageReceived,
     Misbehaviour,
     PeerHeight,
@@ -50,11 +54,13 @@ from consilium.ledger.block import HEARTBEAT_MS
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import StateReader
+from consilium.ledger.weight import TRANSACTION_WEIGHT_MAX
 from consilium.node.consensus import driver as drivers, inbox as inboxes, lagging_peers
+from consilium.node.consensus.batch_fetcher import BATCH_RETRY_S
 from consilium.node.consensus.censorship import FORWARD_HEIGHTS, UNDECIDED_HEIGHTS_MAX
 from consilium.node.consensus.decided_blocks import VerifiedDecision
 from consilium.node.consensus.executor import Commit, Executor
-from consilium.node.mempool.pool import OVERDUE_TICKS
+from consilium.node.mempool.pool import OVERDUE_TICKS, MempoolLimits
 from consilium.node.peers.messages import Kind, Tip
 from consilium.testkit.memory.chain import (
     START_MS,
@@ -68,7 +74,7 @@ from consilium.testkit.memory.chain import (
 from consilium.testkit.memory.service import running
 from tests.unit.node.consensus.decision_fixtures import verify_decided
 from tests.unit.node.consensus.driver_fixtures import vote
-from tests.unit.node.hosting import scripted
+from tests.unit.node.hosting import Scripted, scripted
 
 
 def admit(node: HostedNode, count: int = 1) -> list[bytes]:
@@ -301,11 +307,12 @@ async def test_a_proposal_is_built_from_the_pending_batches(four: ChainHarness) 
     assert built == ProposalBuilt(1, 0, (batch.digest, own.digest()))
 
 
-async def test_a_catch_up_effect_is_passed_to_the_synchroniser(four: ChainHarness) -> None:
+async def test_a_catch_up_effect_is_passed_to_the_synchroniser_as_a_guess(four: ChainHarness) -> None:
     node, _ = scripted(four, Started=[CatchUp(5, b"h" * 32)])
+    node.synchroniser.hint = hint = Mock(wraps=node.synchroniser.hint)
     async with running(node):
         await until(lambda: node.synchroniser.hints)
-    assert node.synchroniser.hints == [(b"h" * 32, 5)]
+    hint.assert_called_once_with(b"h" * 32, 5, is_guess=True)
 
 
 async def test_a_lagging_peer_is_sent_the_certificate_and_then_the_tip(four: ChainHarness) -> None:
@@ -455,14 +462,13 @@ async def test_a_flood_of_messages_does_not_starve_other_tasks(four: ChainHarnes
 
     async def watch() -> None:
         while len(machine.of(MessageReceived)) < inboxes.MESSAGES_QUEUED_MAX:
-            seen.append(len(machine.inputs))
+            seen.append(len(machine.of(MessageReceived)))
             await asyncio.sleep(0)
 
     async with running(node):
         await asyncio.wait_for(watch(), 20)
-    steps = [later - earlier for earlier, later in itertools.pairwise(seen)]
-    # The first turn has one input more: Started, before the loop begins.
-    assert drivers.STEPS_PER_TURN <= max(steps) <= drivers.STEPS_PER_TURN + 1
+    steps = {later - earlier for earlier, later in itertools.pairwise([0, *seen])}
+    assert steps - {0} == {drivers.STEPS_PER_TURN}
 
 
 # --- blocks that come by catch-up -----------------------------------------------------------------------------------
@@ -498,6 +504,79 @@ async def test_delivering_a_block_twice_commits_it_once_and_completes_both_calls
         await asyncio.wait_for(both, 10)
         await asyncio.wait_for(node.inbox.deliver([first]), 10)  # and an old one
     assert [commit.block.height for commit in node.commits] == [1]
+
+
+async def test_a_delivery_that_skips_a_height_is_ignored(four: ChainHarness) -> None:
+    node = HostedNode(four, index=None)
+    first, second = decisions(four, 2)
+    async with running(node):
+        await node.inbox.deliver([second])
+        assert node.height == 0
+        await node.inbox.deliver([first, second])
+    assert node.height == 2
+
+
+async def test_the_replica_advances_once_with_the_last_certificate_of_a_delivery(four: ChainHarness) -> None:
+    node, machine = scripted(four)
+    first, second = decisions(four, 2)
+    async with running(node):
+        await node.inbox.deliver([first, second])
+    assert [(advanced.context.height, advanced.certificate) for advanced in machine.of(Advanced)] == [
+        (3, second.certificate)
+    ]
+
+
+async def test_a_transaction_that_is_still_pending_after_a_commit_is_batched(four: ChainHarness) -> None:
+    node, _ = scripted(four)
+    node.mempool.admit(four.transaction(four.wallets[0]), START_MS)
+    async with running(node):
+        await node.inbox.deliver(decisions(four, 1))
+        await until(lambda: node.outlet.sent(Kind.BATCH))
+
+
+async def test_a_postponed_transaction_returns_to_a_full_mempool_before_the_commit_is_announced(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The included transaction leaves the mempool first, which makes room for the postponed one."""
+    node = HostedNode(four, limits=MempoolLimits(pending_transactions_max=1))
+    node.driver._replica = Scripted()
+    included, postponed = (four.transaction(four.wallets[0]) for _ in range(2))
+    weight = node.executor.weigh(included.value.operations[0])
+    monkeypatch.setattr("consilium.ledger.execution.BLOCK_WEIGHT_MAX", weight)
+    node.mempool.admit(included, START_MS)
+    context = node.executor.context
+    decision = verify_decided(four.decide(context, [four.batch([included, postponed])]), context)
+    pending_ids: list[bytes] = []
+    node.driver._on_commit = lambda _: pending_ids.extend(one.id for one in node.mempool.transactions())
+    async with running(node):
+        await node.inbox.deliver([decision])
+    assert pending_ids == [postponed.id]
+
+
+async def test_an_upgrade_drops_the_pending_transactions_that_it_makes_too_heavy(four: ChainHarness) -> None:
+    node, _ = scripted(four)
+    upgraded_contracts = Registry()
+    upgraded_contracts.weight = lambda operation: TRANSACTION_WEIGHT_MAX + 1
+    node.executor._rules = SimpleNamespace(at=lambda state, time_ms: upgraded_contracts)
+    node.mempool.admit(four.transaction(four.wallets[0]), START_MS)
+    async with running(node):
+        await node.inbox.deliver(decisions(four, 1))
+        assert node.mempool.transaction_count == 0
+
+
+def fetching_node(harness: ChainHarness) -> HostedNode:
+    """Return a node that starts by requesting a batch that no peer supplies."""
+    batch = harness.batch([harness.transaction(harness.wallets[0])], author=1)
+    block = harness.decide(harness.executor().context, [batch]).block
+    return scripted(harness, Started=[HoldBatches(block, ())])[0]
+
+
+async def test_a_commit_stops_the_requests_for_a_rival_proposals_batches(four: ChainHarness) -> None:
+    node = fetching_node(four)
+    async with running(node):
+        await node.inbox.deliver(decisions(four, 1))
+        await asyncio.sleep(2 * BATCH_RETRY_S)
+    assert len(node.outlet.recipients(Kind.BATCH_REQUEST)) == 1
 
 
 async def test_a_cancelled_delivery_does_not_block_later_ones(four: ChainHarness) -> None:
@@ -601,6 +680,28 @@ async def test_the_tick_drops_expired_transactions_resends_batches_and_detects_c
     assert machine.of(Censored)[0] == Censored(lost.digest)
 
 
+async def test_the_tick_does_not_batch_an_expired_transaction(four: ChainHarness) -> None:
+    node, _ = scripted(four)
+    node.mempool.admit(four.transaction(four.wallets[0], valid_until=START_MS + 5), START_MS)
+    four.commit(node.executor, time_ms=START_MS + 5)
+    async with running(node):
+        node.driver.tick()
+        await asyncio.sleep(1)
+    assert node.outlet.sent(Kind.BATCH) == []
+
+
+async def test_the_tick_notifies_the_replica_only_if_the_pending_work_has_changed(four: ChainHarness) -> None:
+    node, machine = scripted(four)
+    node.driver.tick()
+    async with running(node):
+        await until(lambda: machine.inputs)
+        node.mempool.add_batch(four.batch([four.transaction(four.wallets[0])], author=1), 1)
+        for _ in range(2):
+            node.driver.tick()
+            await asyncio.sleep(1)
+    assert machine.of(WorkPending) == [WorkPending(True)]
+
+
 async def test_the_tick_batches_a_transaction_that_nobody_has_announced(four: ChainHarness) -> None:
     node, _ = scripted(four, index=1)
     async with running(node):
@@ -625,6 +726,17 @@ async def test_censorship_is_detected_by_height_however_fast_blocks_are_committe
             await asyncio.wait_for(node.inbox.deliver([decision]), 10)
         await until(lambda: machine.of(Censored))
     assert set(machine.of(Censored)) == {Censored(lost.digest)}
+
+
+async def test_the_next_heights_vote_is_sent_before_an_overdue_batch_is_forwarded(four: ChainHarness) -> None:
+    node, machine = scripted(four, index=(primary_index(four) + 1) % 4)
+    message = sign_prepare(node.key, four.chain_id, FORWARD_HEIGHTS + 1, 0, bytes(32))
+    machine.answers[Advanced] = [Broadcast(message)]
+    overdue_batch = four.batch([four.transaction(four.wallets[0])], author=(primary_index(four) + 2) % 4)
+    node.mempool.add_batch(overdue_batch, 1)
+    async with running(node):
+        await node.inbox.deliver(decisions(four, FORWARD_HEIGHTS))
+    assert [entry[3] for entry in node.log] == [encode_message(message), overdue_batch.raw]
 
 
 async def test_a_repeated_view_change_request_is_counted_once(four: ChainHarness) -> None:
@@ -665,3 +777,17 @@ async def test_a_node_that_lacks_the_next_version_stops_consensus_but_keeps_serv
         assert node.executor.store.place_of(second[0]) is not None
         assert node.executor.store.place_of(third[0]) is None
         assert not task.done()
+
+
+async def test_a_node_that_lacks_a_version_commits_the_earlier_blocks_of_a_delivery_and_stops_fetching(
+    four: ChainHarness,
+) -> None:
+    node = fetching_node(four)
+    node.executor._rules = Book(node.executor, 1)
+    async with running(node) as task:
+        delivering = asyncio.create_task(node.inbox.deliver(decisions(four, 2)))
+        await asyncio.sleep(2 * BATCH_RETRY_S)
+        assert not task.done()
+    await asyncio.gather(delivering, return_exceptions=True)
+    assert [commit.block.height for commit in node.commits] == [1]
+    assert len(node.outlet.recipients(Kind.BATCH_REQUEST)) == 1

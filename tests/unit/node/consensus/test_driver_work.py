@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 
 from consilium.consensus.io import (
     Advanced,
+    BatchesHeld,
     Broadcast,
     HoldBatches,
     ProposalBuilt,
@@ -19,11 +22,45 @@ from consilium.consensus.io import (
     WorkPending,
 )
 from consilium.consensus.messages import sign_prepare
+from consilium.node.consensus import driver as drivers
 from consilium.node.peers.messages import Kind
-from consilium.testkit.memory.chain import START_MS, VALID_MS, ChainHarness, until
+from consilium.testkit.memory.chain import START_MS, VALID_MS, ChainHarness, HostedNode, until
 from consilium.testkit.memory.service import running
 from tests.unit.node.consensus.decision_fixtures import verify_decided
 from tests.unit.node.hosting import scripted
+
+MOMENT_S = 0.000_1
+"""A sleep that lets the driver handle its inputs, but is too short for any of its delays to end."""
+
+
+def submit(node: HostedNode) -> None:
+    """Admit a new transaction, and notify the driver."""
+    node.mempool.admit(node.harness.transaction(node.harness.wallets[0]), START_MS)
+    node.driver.work_arrived()
+
+
+async def deliver_blocks(node: HostedNode, *transaction_counts: int) -> None:
+    """Deliver a chain's first blocks together. Each has the given number of transactions."""
+    harness, decisions = node.harness, []
+    peer_executor = harness.executor()
+    for count in transaction_counts:
+        batch = harness.batch([harness.transaction(harness.wallets[0]) for _ in range(count)], author=1)
+        decisions.append(
+            verify_decided(harness.decide(peer_executor.context, [batch]), peer_executor.context)
+        )
+        harness.commit(peer_executor, [batch])
+    await node.inbox.deliver(decisions)
+
+
+def slowed(function: Callable[..., Any], duration_s: float) -> Callable[..., Any]:
+    """Wrap a function so that each call advances the loop's virtual clock."""
+    loop = asyncio.get_running_loop()
+
+    def call(*arguments: Any) -> Any:
+        loop._now_s += duration_s
+        return function(*arguments)
+
+    return call
 
 
 async def test_a_transaction_that_arrives_after_a_proposal_is_batched_too(four: ChainHarness) -> None:
@@ -69,10 +106,14 @@ async def test_a_proposal_is_delayed_after_a_commit_but_not_after_a_view_change(
     assert machine.of(ProposalBuilt) == [ProposalBuilt(1, 1, ())]
 
 
-async def test_a_batch_that_arrives_before_the_driver_starts_is_not_lost(four: ChainHarness) -> None:
+@pytest.mark.parametrize("is_announced", [True, False])
+async def test_a_batch_that_arrives_before_the_driver_starts_is_not_lost(
+    four: ChainHarness, is_announced: bool
+) -> None:
     node, machine = scripted(four)
     node.mempool.add_batch(four.batch([four.transaction(four.wallets[0])], author=1), 1)
-    node.driver.batch_arrived()
+    if is_announced:
+        node.driver.batch_arrived()
     async with running(node):
         await until(lambda: machine.of(WorkPending))
     assert machine.of(WorkPending)[0] == WorkPending(True)
@@ -185,3 +226,133 @@ async def test_a_delayed_proposal_is_built_once_the_last_blocks_clients_have_ret
             node.driver.batch_arrived()
         await until(lambda: machine.of(ProposalBuilt))
     assert [len(proposal.batches) for proposal in machine.of(ProposalBuilt)] == [1]
+
+
+@pytest.mark.parametrize(("batched_count", "is_immediate"), [(255, True), (256, False)])
+async def test_the_first_batch_waits_once_256_batched_transactions_await_a_block(
+    four: ChainHarness, batched_count: int, is_immediate: bool
+) -> None:
+    node, _ = scripted(four)
+    node.driver._seal_delay_s = 60.0
+    backlog = [four.transaction(four.wallets[0]) for _ in range(batched_count)]
+    node.mempool.add_batch(four.batch(backlog, author=1), 1)
+    async with running(node):
+        submit(node)
+        await asyncio.sleep(1)
+    assert bool(node.outlet.sent(Kind.BATCH)) == is_immediate
+
+
+async def test_batching_continues_in_the_next_loop_iteration_without_a_commit(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(drivers, "SEALS_AT_ONCE_MAX", 1)
+    monkeypatch.setattr("consilium.node.mempool.pool.BATCH_TRANSACTIONS_MAX", 1)
+    node, _ = scripted(four)
+    async with running(node):
+        for _ in range(3):
+            submit(node)
+        await until(lambda: len(node.outlet.sent(Kind.BATCH)) == 3)
+
+
+async def test_a_proposal_restarts_the_batching_interval(four: ChainHarness) -> None:
+    node, _ = scripted(four)
+    node.driver._seal_delay_s = 60.0
+    async with running(node):
+        for _ in range(2):
+            submit(node)
+            await asyncio.sleep(15)
+        node.driver._build(1, 0)
+        submit(node)
+        await asyncio.sleep(59)
+        assert len(node.outlet.sent(Kind.BATCH)) == 2
+        await asyncio.sleep(2)
+        assert len(node.outlet.sent(Kind.BATCH)) == 3
+
+
+async def test_the_batching_interval_follows_the_duration_of_the_last_commit(four: ChainHarness) -> None:
+    node, _ = scripted(four)
+    node.executor.commit_all = slowed(node.executor.commit_all, 0.1)
+    async with running(node):
+        await deliver_blocks(node, 1)
+        submit(node)
+        await asyncio.sleep(MOMENT_S)
+        submit(node)
+        await asyncio.sleep(0.039)
+        assert len(node.outlet.sent(Kind.BATCH)) == 1
+        await asyncio.sleep(0.002)
+        assert len(node.outlet.sent(Kind.BATCH)) == 2
+
+
+async def test_the_proposal_delay_follows_the_time_from_the_last_proposal_to_its_commit(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The block takes 40 ms, so the next proposal waits 10 ms. The time that batching took does not count."""
+    node, machine = scripted(four)
+    async with running(node):
+        with monkeypatch.context() as patch:
+            patch.setattr(node.mempool, "seal", slowed(node.mempool.seal, 1))
+            node.driver._build(1, 0)
+        await asyncio.sleep(0.04)
+        await deliver_blocks(node, 1)
+        node.driver._build(2, 0)
+        await asyncio.sleep(0.009)
+        assert len(machine.of(ProposalBuilt)) == 1
+        await asyncio.sleep(0.002)
+        assert len(machine.of(ProposalBuilt)) == 2
+
+
+async def test_a_delayed_proposal_waits_for_all_clients_of_a_deliverys_last_block(four: ChainHarness) -> None:
+    node, machine = scripted(four)
+    async with running(node):
+        await deliver_blocks(node, 1, 2)
+        node.driver._build(3, 0)
+        submit(node)
+        await asyncio.sleep(MOMENT_S)
+        assert machine.of(ProposalBuilt) == []
+        submit(node)
+        await asyncio.sleep(MOMENT_S)
+        assert len(machine.of(ProposalBuilt)) == 1
+
+
+async def test_a_client_that_returns_after_the_delay_causes_no_second_proposal(four: ChainHarness) -> None:
+    node, machine = scripted(four)
+    async with running(node):
+        await deliver_blocks(node, 1)
+        node.driver._build(2, 0)
+        await asyncio.sleep(1)
+        submit(node)
+        await asyncio.sleep(1)
+    assert machine.of(ProposalBuilt) == [ProposalBuilt(2, 0, ())]
+
+
+async def test_a_commit_abandons_the_delayed_proposal_of_its_height(four: ChainHarness) -> None:
+    node, machine = scripted(four)
+    async with running(node):
+        node.driver._proposal_delay.record_commit(asyncio.get_running_loop().time())
+        node.driver._build(1, 0)
+        await deliver_blocks(node, 1)
+        submit(node)
+        await asyncio.sleep(1)
+    assert machine.of(ProposalBuilt) == []
+
+
+async def test_a_fetched_batch_is_reported_as_work_and_as_held_before_it_is_proposed(
+    four: ChainHarness,
+) -> None:
+    batch = four.batch([four.transaction(four.wallets[0])], author=1)
+    block = four.decide(four.executor().context, [batch]).block
+    holder = four.keys[2].public
+    node, machine = scripted(four, Started=[HoldBatches(block, (holder,))])
+    async with running(node):
+        await asyncio.sleep(MOMENT_S)
+        assert node.outlet.recipients(Kind.BATCH_REQUEST) == [holder]
+        node.driver._proposal_delay.record_commit(asyncio.get_running_loop().time(), included_count=1)
+        node.driver._build(1, 0)
+        node.mempool.add_batch(batch, 1)
+        node.driver.batch_arrived()
+        await asyncio.sleep(MOMENT_S)
+    assert machine.inputs[1:] == [
+        WorkPending(True),
+        BatchesHeld(block.hash),
+        ProposalBuilt(1, 0, (batch.digest,)),
+    ]

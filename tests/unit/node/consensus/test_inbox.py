@@ -50,6 +50,21 @@ async def test_a_full_inbox_blocks_the_sender(four: ChainHarness, monkeypatch: p
     await asyncio.wait_for(late, WAIT_S)
 
 
+async def test_a_waiting_reader_wakes_on_a_delivery_that_had_to_wait_for_room(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(inboxes, "MESSAGES_QUEUED_MAX", 1)
+    inbox = Inbox()
+    await inbox.receive(vote(four))
+    delivering = asyncio.create_task(inbox.deliver([]))
+    await asyncio.sleep(0)
+    await taken(inbox)
+    delivery = await taken(inbox)
+    assert isinstance(delivery, Delivery)
+    delivery.mark_committed()
+    await delivering
+
+
 async def test_a_caller_that_delivers_blocks_receives_their_outcome() -> None:
     inbox = Inbox()
     committed, refused = (asyncio.create_task(inbox.deliver([])) for _ in range(2))
