@@ -32,6 +32,7 @@ from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
 from consilium.testkit.memory.network import network
 from tests.unit.gateway.protocols.writes.desk import desk_at
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
@@ -74,7 +75,7 @@ class Ward(Sources):
         report = {
             "holder": "1",
             "process": "gateway",
-            "reported_ms": now_ms if has_gateway else 0,
+            "reported_ms": wall_ms() if has_gateway else 0,
             "jobs": "[]",
         }
         for store in (failed_items, status_reports):

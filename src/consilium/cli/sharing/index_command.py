@@ -58,10 +58,9 @@ async def index(
         if accounts and not dry_run:
             await database.run(exchange_backfill.note_queueing, journal, is_complete=False)
             await audit(database, f"indexing of {plural(len(accounts), 'registration')}: started", by)
+            report.note("The other providers count your index as incomplete until this command succeeds.")
             failed_count = await _queue_all(session, journal, accounts, report)
-        if failed_count:
-            report.note("The other providers count your index as incomplete until a run skips no account.")
-        elif not dry_run:
+        if not (dry_run or failed_count):
             await database.run(exchange_backfill.note_queueing, journal, is_complete=True)
         if rule is None:
             report.note("The gateway indexes nobody until the members have chosen a default for sharing.")

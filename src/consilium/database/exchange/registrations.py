@@ -18,6 +18,7 @@ from consilium.database.jobs.failed_items import ITEMS
 from consilium.database.jobs.status_reports import CURRENT_FOR_MS, REPORTS
 from consilium.formats.person_matching import discovery
 from consilium.formats.person_matching.discovery import Demographics, Grade
+from consilium.runtime.clock import wall_ms
 
 Outcome = Literal["waiting", "indexed", "searched", "linked", "doubtful", "refused"]
 """How far discovery has come for a patient. `indexed` means that others can find her, and that she was not searched."""
@@ -255,7 +256,7 @@ def is_complete(transaction: DatabaseTransaction, now_ms: int) -> bool:
     )
     is_queued = sa.exists().where(is_waiting, WORK.c.patient == REGISTRATIONS.c.patient)
     has_gateway = sa.exists().where(
-        REPORTS.c.process == "gateway", REPORTS.c.reported_ms >= now_ms - CURRENT_FOR_MS
+        REPORTS.c.process == "gateway", REPORTS.c.reported_ms >= wall_ms() - CURRENT_FOR_MS
     )
     is_stuck = keeps_failing | (is_queued & ~has_gateway)
     return (
