@@ -334,7 +334,7 @@ class ChartJournal:
         """
         journal = self._journal
         has_unfinished_work = bool(journal.unsettled(patient) or journal.corrections(patient))
-        return has_unfinished_work, journal.summary(patient), journal.reports_death(patient)
+        return has_unfinished_work, journal.summary(patient), bool(journal.death_reports(patient))
 
     async def _reconcile(self, patient: bytes, wallet: Wallet | None, after: Cursor | None) -> bool:
         """Add the institution's records in a chart to the journal if they are missing from it. Return whether all of

@@ -6,11 +6,13 @@ from unittest import mock
 import pytest
 
 from consilium.appkit import deaths
+from consilium.client.operations.records import corrections
 from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import care_relationships, recorded_deaths
 from consilium.database.care_relationships import AFTER_CARE_MS, BEFORE_CARE_MS
 from consilium.gateway.protocols.ihe.backfill import IndexBackfill
+from consilium.gateway.shared.state.corrected_deaths import corrected_deaths_job
 from consilium.ingest.matching.care_events import care_of
 from consilium.ingest.queue.api import Change
 from consilium.ledger.errors import Refused
@@ -272,3 +274,21 @@ async def test_an_old_file_does_not_bring_back_a_corrected_death(sources):
     for file in (death, correction, death):
         await send(sources, "file", file)
     assert not await is_dead(sources)
+
+
+@pytest.mark.parametrize("is_deceased", [False, True])
+async def test_a_correction_by_another_record_decides_a_death(sources, is_deceased):
+    job = corrected_deaths_job(sources.session, sources.journal)
+    await job.run_once()
+    death = export(NORA | {"deceasedBoolean": True})
+    await send(sources, "file", death)
+    await send(
+        sources, "file", export(NORA | {"id": "other", "gender": "other", "deceasedBoolean": is_deceased})
+    )
+    ids_by_gender = {patient["gender"]: line.record for line, patient in await sources.chart("Patient")}
+    await corrections.correct(sources.session, {ids_by_gender["other"]: ids_by_gender[NORA["gender"]]})
+    await sources.drain()
+    await job.run_once()
+    assert await is_dead(sources) == is_deceased
+    await send(sources, "file", death)
+    assert await is_dead(sources) == is_deceased

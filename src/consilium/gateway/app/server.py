@@ -88,6 +88,7 @@ from consilium.gateway.shared.gate.served_ids import ServedIds
 from consilium.gateway.shared.queued.access import QueuedAccess
 from consilium.gateway.shared.queued.notices import QueuedNotices
 from consilium.gateway.shared.queued.previews import Previews
+from consilium.gateway.shared.state.corrected_deaths import corrected_deaths_job
 from consilium.gateway.workflows.care_plans import apply_routes
 from consilium.gateway.workflows.care_plans.wiring import CarePlans
 from consilium.gateway.workflows.exchange.emergency_routes import EmergencyRoutes
@@ -654,6 +655,7 @@ class _Endpoint:
                 *self.exchange_jobs.jobs(),
                 self.restrictions_job,
                 *await asyncio.to_thread(category_jobs, session, self.journal, self.contents),
+                corrected_deaths_job(session, self.journal),
                 *(inbox.jobs() if inbox else ()),
                 QueuedNotices(
                     session, self.journal, self.previews, self.quorum, inbox.wake if inbox else None

@@ -413,10 +413,10 @@ class IntakeJournal:
             care_events.note(transaction, identity, versions, creator, now_ms, is_new_chart=is_new_chart)
             exchange_events.note(transaction, identity, versions, now_ms, is_live=is_live)
 
-    def reports_death(self, identity: bytes) -> bool:
-        """Return whether an import has noted a patient's death."""
+    def death_reports(self, identity: bytes) -> frozenset[bytes]:
+        """Return the ids of the records in which an import has noted a patient's death."""
         with self.database.read() as transaction:
-            return bool(recorded_deaths.records_of(transaction, identity))
+            return recorded_deaths.records_of(transaction, identity) or frozenset()
 
     def forget_unwritten_deaths(
         self, identity: bytes, is_queued: Callable[[bytes], bool], now_ms: int

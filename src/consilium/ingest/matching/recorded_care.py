@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from consilium.client.operations.network.history import RecordLine
+from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.operations.records.records import Payload, general_compartment
 from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -53,17 +53,35 @@ async def recheck_deaths(
     A death is noted before its record is written, and a correction ends it before the correction is written.
     """
     histories = await asyncio.to_thread(_histories, journal, patient, (), {"Patient"}, session.clock_ms)
+    current_ids = {line.record for line in await own_lines(session, patient) if line.later is None}
     reporting_ids = set()
     for *_, newest in histories:
-        record = (
-            None if newest.withdrawal else await read_own_record(session, newest.record, skips_missing=True)
-        )
-        if record is not None and is_deceased(record.resource):
-            reporting_ids.add(newest.record)
+        if newest.record in current_ids and not newest.withdrawal:
+            record = await read_own_record(session, newest.record, skips_missing=True)
+            if record is not None and is_deceased(record.resource):
+                reporting_ids.add(newest.record)
     skipped_ids = set(skipped_ids) - {version.record for versions in histories for version in versions}
     await journal.database.write_grouped(
         journal.change_deaths, patient, reporting_ids, skipped_ids, session.clock_ms
     )
+
+
+async def corrected_deaths(session: Session, journal: IntakeJournal, patient: bytes) -> set[bytes]:
+    """Return the noted reports of death whose newest version on the ledger reports none."""
+    if not (noted_ids := await journal.database.query_grouped(journal.death_reports, patient)):
+        return set()
+    later_by_record = {line.record: line.later for line in await records_of(session.rpc, patient)}
+    ids_by_newest: dict[bytes, set[bytes]] = {}
+    for record_id in filter(later_by_record.get, noted_ids):
+        newest_id = record_id
+        while later_id := later_by_record.get(newest_id):
+            newest_id = later_id
+        ids_by_newest.setdefault(newest_id, set()).add(record_id)
+    corrected_ids: set[bytes] = set()
+    for newest_id, record_ids in ids_by_newest.items():
+        if (record := await read_own_record(session, newest_id)) and not is_deceased(record.resource):
+            corrected_ids |= record_ids
+    return corrected_ids
 
 
 def _histories(

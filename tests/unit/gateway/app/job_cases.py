@@ -24,6 +24,7 @@ from consilium.database import (
     member_notices,
     pending_restrictions,
     queued_patients,
+    recorded_deaths,
     referrals,
 )
 from consilium.database.exchange import forms, registrations, schema as exchange, work
@@ -194,6 +195,23 @@ async def _relabelled_records(site):
     for job in site.jobs:
         job.find = mock.AsyncMock(side_effect=lambda entry: entry.event.subjects[0])
     return missing(counter(site, RECLASSIFICATIONS))
+
+
+@case("deaths.corrections")
+async def _corrected_deaths(site):
+    """A stand-in finds that each correction has ended a death."""
+
+    def dead_count():
+        with site.database.read() as transaction:
+            return len(recorded_deaths.among(transaction, PATIENTS))
+
+    with site.database.write() as transaction:
+        for patient in PATIENTS:
+            recorded_deaths.put(transaction, patient, [RECORD])
+    publish(site, CORRECTED)
+    for job in site.jobs:
+        job.find = mock.AsyncMock(side_effect=lambda entry: (entry.event.subjects[0], {RECORD}))
+    return dead_count
 
 
 @case("sharing.events")
