@@ -58,7 +58,7 @@ class Inbox:
     async def deliver(self, decisions: Sequence[VerifiedDecision]) -> None:
         """Queue consecutive verified blocks, and wait until they are committed or turn out to be committed already.
 
-        Raises InvariantBroken if the driver stops first.
+        Blocks that begin above the current height are ignored. Raises InvariantBroken if the driver stops first.
         """
         delivery = Delivery(decisions, asyncio.get_running_loop().create_future())
         await self._messages.put(delivery)
