@@ -37,8 +37,6 @@ from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.matching.related_records import PATIENTS, RelatedRecords
 from consilium.ingest.outside_visits import attest_visit
 from consilium.ingest.payloads import Prepared
-from consilium.ingest.queue import pending_parts
-from consilium.ingest.queue.tables import SCHEMA as QUEUE_SCHEMA
 from consilium.ingest.review.unresolved import hold_late_preliminaries, hold_unresolved
 from consilium.ingest.revisions import categories_of
 from consilium.ingest.validation.bundle import Entry
@@ -70,6 +68,7 @@ class ChartJournal:
     Args:
         lease: Keeps other writers out of a patient's chart (`ingest.queue.import_leases`).
         reconciled: A cache of the event up to which the journal is known to have each patient's records.
+        is_queued: Says whether a record waits in the ingestion queue (`ingest.queue.pending_parts`). It may block.
     """
 
     def __init__(
@@ -79,11 +78,13 @@ class ChartJournal:
         classifier: ImportClassifier,
         lease: Callable[[bytes], AbstractAsyncContextManager[object]],
         reconciled: dict[bytes, Cursor],
+        is_queued: Callable[[bytes], bool],
     ) -> None:
         self._session = session
         self._journal = journal
         self._classifier = classifier
         self._reconciled = reconciled
+        self._is_queued = is_queued
         self._durable_cursors: dict[bytes, Cursor] = {}
         """The cursors up to which the journal lacks no record. An import stores its chart's in the summary."""
         self._states_read_ahead: dict[bytes, tuple[bool, ChartSummary | None, bool]] = {}
@@ -119,13 +120,10 @@ class ChartJournal:
         if is_complete and (after is None or stored_cursor is not None):
             self._durable_cursors[patient] = self._reconciled[patient]
         if is_complete and reports_death:
-            await asyncio.to_thread(self._forget_unwritten_deaths, patient)
+            await asyncio.to_thread(
+                self._journal.forget_unwritten_deaths, patient, self._is_queued, self._session.clock_ms
+            )
         return corrected_count
-
-    def _forget_unwritten_deaths(self, patient: bytes) -> None:
-        self.database.prepare(QUEUE_SCHEMA)
-        is_queued = partial(pending_parts.has_record, self.database)
-        self._journal.forget_unwritten_deaths(patient, is_queued, self._session.clock_ms)
 
     def birth_date(self, patient: bytes) -> str | None:
         """Return `index(patient).birth_date`, or None if the chart has no summary with marks. This blocks."""

@@ -280,6 +280,7 @@ class Intake:
         reconciled: A cache of the event up to which the journal is known to have each patient's records.
         issued: A cache of the Part 2 credentials on the ledger.
         lease: Keeps other writers out of a patient's chart while a file changes it (`ingest.queue.import_leases`).
+        is_queued: Says whether a record waits in the ingestion queue (`ingest.queue.pending_parts`). It may block.
     """
 
     def __init__(
@@ -302,6 +303,7 @@ class Intake:
         reconciled: dict[bytes, Cursor] | None = None,
         issued: IssuedCredentials | None = None,
         lease: Callable[[bytes], contextlib.AbstractAsyncContextManager[object]] = contextlib.nullcontext,
+        is_queued: Callable[[bytes], bool] = lambda _: False,
     ) -> None:
         self._rpc = rpc
         self._genesis = genesis
@@ -317,7 +319,12 @@ class Intake:
         self._matcher = PatientMatcher(accounts, journal, systems, operator_choice)
         self._classifier = ImportClassifier(self._session, journal, table, issued)
         self._charts = ChartJournal(
-            self._session, journal, self._classifier, lease, {} if reconciled is None else reconciled
+            self._session,
+            journal,
+            self._classifier,
+            lease,
+            {} if reconciled is None else reconciled,
+            is_queued,
         )
         self._driver = ImportDriver(
             self._session, self._classifier.table, self._charts, recorder=recorder, vaults=vaults

@@ -23,6 +23,7 @@ from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.payloads import Prepared
 from consilium.ingest.queue.import_leases import import_lease
+from consilium.ingest.queue.pending_parts import has_record
 from consilium.ingest.readers.unconverted import Unconverted
 from consilium.ingest.reclassification.versions import content_writer
 from consilium.ingest.reclassification.with_journal import protect_queued, reclassify
@@ -99,6 +100,7 @@ async def import_through_node(
             recorder=session,
             class_map_cache={patient: job.class_map},
             lease=partial(import_lease, database),
+            is_queued=partial(has_record, database),
         )
         digest = await asyncio.to_thread(lambda: hashlib.sha256(job.original).digest())
         file = BundleFile(Path(LABEL), job.bundle, digest)

@@ -52,7 +52,7 @@ async def test_duplicates_are_skipped_and_newer_versions_replace_older_ones(tmp_
         open_account = mock.AsyncMock(return_value=await records.class_map_from(session, wallet))
         journal = journal_at(tmp_path / "journal")
         charts = ChartJournal(
-            session, journal, ImportClassifier(session, journal), contextlib.nullcontext, {}
+            session, journal, ImportClassifier(session, journal), contextlib.nullcontext, {}, lambda _: False
         )
         driver = ImportDriver(session, network_table(), charts if has_journal else None)
 

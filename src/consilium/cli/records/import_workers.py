@@ -28,6 +28,7 @@ from consilium.ingest.intake import Accounts, BundleFile, ExternalAccount, Intak
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.queue.import_leases import import_lease
+from consilium.ingest.queue.pending_parts import has_record
 from consilium.ledger.errors import Refused
 
 THREADS_PER_WORKER: Final = 1
@@ -95,6 +96,7 @@ class Importer:
                     systems=() if config is None else config.intake.record_number_systems,
                     operator_choice=word,
                     lease=partial(bulk.single_lease if is_concurrent else import_lease, database),
+                    is_queued=partial(has_record, database),
                     table=self.table,
                     recorder=recorder,
                     issued=issued_credentials,

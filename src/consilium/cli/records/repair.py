@@ -88,6 +88,7 @@ async def process_charts[Plan](
     from consilium.ingest.intake import Intake
     from consilium.ingest.queue.accounts import Accounts
     from consilium.ingest.queue.import_leases import import_lease
+    from consilium.ingest.queue.pending_parts import has_record
 
     config, institution = config_of(node), node.institution()
     classification_table = table_of(config)
@@ -103,7 +104,14 @@ async def process_charts[Plan](
                     wallets = await asyncio.to_thread(accounts.wallet_source, account)
                     lease = partial(import_lease, database)
                     intake = Intake(
-                        rpc, genesis, institution, wallets, journal, table=classification_table, lease=lease
+                        rpc,
+                        genesis,
+                        institution,
+                        wallets,
+                        journal,
+                        table=classification_table,
+                        lease=lease,
+                        is_queued=partial(has_record, database),
                     )
                     plans.append(await process(intake, account))
                 except Refused as refusal:

@@ -45,6 +45,7 @@ from consilium.ingest.queue.contents import Item, Person, Share, encode
 from consilium.ingest.queue.held_parts import KEY_ERASED
 from consilium.ingest.queue.inbox import Inbox, QueuedPatient, Row, Run
 from consilium.ingest.queue.patients import document, minimal_patient
+from consilium.ingest.queue.pending_parts import has_record
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.ingest.validation.bundle import Bundle, Entry
 from consilium.ledger.errors import Refused
@@ -404,6 +405,7 @@ class QueueRecorder:
             recorder=self._signer(part.recorder),
             class_map_cache=self._class_maps,
             checked_accounts=self._checked_accounts,
+            is_queued=partial(has_record, self._journal.database),
             unserved_accounts=self._unserved_accounts,
             reconciled=self._reconciled_cursors,
             issued=self._issued_credentials,

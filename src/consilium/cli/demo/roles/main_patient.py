@@ -21,6 +21,7 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ingest.intake import BundleFile, ExternalAccount, Intake
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.import_leases import import_lease
+from consilium.ingest.queue.pending_parts import has_record
 from consilium.ingest.validation.bundle import parse_bundle
 
 NAME: Final = f"{chart.GIVEN} {chart.FAMILY}"
@@ -41,6 +42,7 @@ async def admit(hospital: Institution, wallet: Wallet) -> DemoPatient:
         ExternalAccount(wallet.identity),
         await asyncio.to_thread(IntakeJournal, hospital.database),
         lease=partial(import_lease, hospital.database),
+        is_queued=partial(has_record, hospital.database),
     )
     await intake.take(BundleFile(Path("ada.json"), bundle, hashlib.sha256(content).digest()))
     return DemoPatient(

@@ -17,6 +17,7 @@ from consilium.ingest.matching.catching_up import require_recent_block, require_
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.queue.import_leases import import_lease
+from consilium.ingest.queue.pending_parts import has_record
 from consilium.ingest.reclassification.with_journal import reclassify
 from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
@@ -68,6 +69,7 @@ class Reclassifier:
             self._journal,
             table=self._table,
             lease=partial(import_lease, database),
+            is_queued=partial(has_record, database),
         )
 
     def _wallet_source(self, patient: bytes) -> ManagedAccounts | ExternalAccount:
