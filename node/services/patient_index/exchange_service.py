@@ -205,9 +205,9 @@ class ExchangeService:
 
 def _has_complete_index(transaction: DatabaseTransaction, now_ms: int) -> bool:
     """Return whether "no match" is final. Until a gateway has run, it is final only if there are no patients."""
-    from consilium.database.exchange import registrations, schema
+    from consilium.database.exchange import completeness, schema
     from consilium.ingest.matching.tables import ACCOUNTS
 
     if schema.setting(transaction, schema.NEEDS_INDEXING) is None:
         return transaction.execute(ACCOUNTS.select().limit(1)).first() is None
-    return registrations.is_complete(transaction, now_ms)
+    return completeness.is_complete(transaction, now_ms)

@@ -68,7 +68,7 @@ class ChartJournal:
     Args:
         lease: Keeps other writers out of a patient's chart (`ingest.queue.import_leases`).
         reconciled: A cache of the event up to which the journal is known to have each patient's records.
-        is_queued: Says whether a record waits in the ingestion queue (`ingest.queue.pending_parts`). It may block.
+        is_queued: Says whether a record waits in the ingestion queue (`ingest.queue.assigned_ids`). It may block.
     """
 
     def __init__(

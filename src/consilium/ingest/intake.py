@@ -280,7 +280,7 @@ class Intake:
         reconciled: A cache of the event up to which the journal is known to have each patient's records.
         issued: A cache of the Part 2 credentials on the ledger.
         lease: Keeps other writers out of a patient's chart while a file changes it (`ingest.queue.import_leases`).
-        is_queued: Says whether a record waits in the ingestion queue (`ingest.queue.pending_parts`). It may block.
+        is_queued: Says whether a record waits in the ingestion queue (`ingest.queue.assigned_ids`). It may block.
     """
 
     def __init__(

@@ -22,8 +22,8 @@ from consilium.ingest.intake import BundleFile, Intake
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.payloads import Prepared
+from consilium.ingest.queue.assigned_ids import has_record
 from consilium.ingest.queue.import_leases import import_lease
-from consilium.ingest.queue.pending_parts import has_record
 from consilium.ingest.readers.unconverted import Unconverted
 from consilium.ingest.reclassification.versions import content_writer
 from consilium.ingest.reclassification.with_journal import protect_queued, reclassify

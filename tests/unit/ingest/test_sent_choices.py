@@ -15,7 +15,7 @@ from consilium.cli.sharing import choices, import_command, index_command
 from consilium.client.operations.consent import sharing
 from consilium.client.operations.network.history import consents_of
 from consilium.config.sections.gateway import Hl7Sender
-from consilium.database.exchange import forms, registrations, work
+from consilium.database.exchange import completeness, forms, registrations, work
 from consilium.database.exchange.schema import REGISTRATIONS
 from consilium.database.jobs import failed_items, status_reports
 from consilium.database.jobs.failed_items import JobItem
@@ -82,7 +82,7 @@ class Ward(Sources):
             self.database.prepare(store.SCHEMA)
         with self.database.write() as transaction:
             transaction.upsert(status_reports.REPORTS, report)
-            return registrations.is_complete(transaction, now_ms)
+            return completeness.is_complete(transaction, now_ms)
 
     async def let_time_pass(self):
         """Commit a block, because a refusal wins over an agreement of the same time."""
@@ -323,10 +323,10 @@ async def test_the_index_is_incomplete_while_no_gateway_manages_to_index_a_waiti
     with ward.database.write() as transaction:
         failed_items.record(transaction, item, Refused("rpc.timeout"), ward.session.clock_ms)
     assert ward.has_complete_index()
-    assert not ward.has_complete_index(after_ms=2 * registrations.FAILING_MS_MAX)
+    assert not ward.has_complete_index(after_ms=2 * completeness.FAILING_MS_MAX)
     with ward.database.write() as transaction:
         registrations.change(transaction, ward.account(), partial(replace, outcome="indexed"))
-    assert ward.has_complete_index(after_ms=2 * registrations.FAILING_MS_MAX, has_gateway=False)
+    assert ward.has_complete_index(after_ms=2 * completeness.FAILING_MS_MAX, has_gateway=False)
 
 
 async def test_indexing_reads_a_chart_for_which_an_early_release_stored_no_fingerprints(ward, report):

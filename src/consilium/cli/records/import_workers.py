@@ -27,8 +27,8 @@ from consilium.ingest.classification.table import Table
 from consilium.ingest.intake import Accounts, BundleFile, ExternalAccount, Intake
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import OperatorChoice
+from consilium.ingest.queue.assigned_ids import has_record
 from consilium.ingest.queue.import_leases import import_lease
-from consilium.ingest.queue.pending_parts import has_record
 from consilium.ledger.errors import Refused
 
 THREADS_PER_WORKER: Final = 1

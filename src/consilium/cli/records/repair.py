@@ -87,8 +87,8 @@ async def process_charts[Plan](
     from consilium.ingest.classification.institution_table import table_of
     from consilium.ingest.intake import Intake
     from consilium.ingest.queue.accounts import Accounts
+    from consilium.ingest.queue.assigned_ids import has_record
     from consilium.ingest.queue.import_leases import import_lease
-    from consilium.ingest.queue.pending_parts import has_record
 
     config, institution = config_of(node), node.institution()
     classification_table = table_of(config)

@@ -12,13 +12,10 @@ from msgspec.structs import replace
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.database import people
 from consilium.database.connection import DatabaseTransaction
-from consilium.database.exchange import schema, work
-from consilium.database.exchange.schema import REGISTRATIONS, TERMS, WORK
-from consilium.database.jobs.failed_items import ITEMS
-from consilium.database.jobs.status_reports import CURRENT_FOR_MS, REPORTS
+from consilium.database.exchange import work
+from consilium.database.exchange.schema import REGISTRATIONS, TERMS
 from consilium.formats.person_matching import discovery
 from consilium.formats.person_matching.discovery import Demographics, Grade
-from consilium.runtime.clock import wall_ms
 
 Outcome = Literal["waiting", "indexed", "searched", "linked", "doubtful", "refused"]
 """How far discovery has come for a patient. `indexed` means that others can find her, and that she was not searched."""
@@ -28,10 +25,6 @@ PATIENTS_PER_LOCATOR_MAX: Final = 20
 RECEPTION: Final = "reception"
 """The source of the details that reception has asked for."""
 SEARCH_AGAIN_AFTER_MS: Final = DAY_MS
-BACKLOG_ACCOUNTS: Final = 100
-"""While so many accounts wait for their turn, the index counts as incomplete."""
-FAILING_MS_MAX: Final = 60_000
-"""The index also counts as incomplete if the gateway has failed to index an account for this long."""
 COUNTED_MIN: Final = 64
 COMMON_SHARE: Final = 0.005
 """A name that more of the registrations have is not counted further, and counts as having `COMMON_FREQUENCY`."""
@@ -241,29 +234,6 @@ def index(transaction: DatabaseTransaction, registration: Registration, locator_
     terms = {term_of(transaction, locator_id) for locator_id in locator_ids}
     terms |= {term_of(transaction, name) for name in discovery.name_terms(registration.demographics)}
     transaction.insert_new(TERMS, [{"term": term, "patient": owner} for term in sorted(terms)])
-
-
-def is_complete(transaction: DatabaseTransaction, now_ms: int) -> bool:
-    """Return whether the index has all of the institution's patients, apart from those of the last moments."""
-    due_accounts = sa.select(WORK.c.patient).where(WORK.c.due_ms <= now_ms).limit(BACKLOG_ACCOUNTS).subquery()
-    due_count: int = transaction.execute(sa.select(sa.func.count()).select_from(due_accounts)).scalar_one()
-    is_waiting = REGISTRATIONS.c.outcome == "waiting"
-    keeps_failing = sa.exists().where(
-        is_waiting,
-        ITEMS.c.patient == REGISTRATIONS.c.patient,
-        ITEMS.c.job == work.JOB,
-        ITEMS.c.since_ms < now_ms - FAILING_MS_MAX,
-    )
-    is_queued = sa.exists().where(is_waiting, WORK.c.patient == REGISTRATIONS.c.patient)
-    has_gateway = sa.exists().where(
-        REPORTS.c.process == "gateway", REPORTS.c.reported_ms >= wall_ms() - CURRENT_FOR_MS
-    )
-    is_stuck = keeps_failing | (is_queued & ~has_gateway)
-    return (
-        due_count < BACKLOG_ACCOUNTS
-        and not schema.setting(transaction, schema.NEEDS_INDEXING)
-        and not transaction.execute(sa.select(is_stuck)).scalar()
-    )
 
 
 def with_locators(transaction: DatabaseTransaction, locator_ids: Collection[bytes]) -> list[Registration]:

@@ -14,6 +14,7 @@ from consilium.database import Database, DatabaseTransaction, PatientRef
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue import inbox
+from consilium.ingest.queue.assigned_ids import record_key
 from consilium.ingest.queue.contents import QueueHasher
 from consilium.ingest.queue.tables import (
     BATCHES,
@@ -160,9 +161,7 @@ def _leave_shared_batches(transaction: DatabaseTransaction, patient: PatientRef)
             continue
         idempotency_key, record_ids = transaction.unpack(batch.ids, inbox.BatchIds)
         remaining_ids = [
-            None
-            if record_id is None or inbox.record_key(database, record_id) in patient_record_keys
-            else record_id
+            None if record_id is None or record_key(database, record_id) in patient_record_keys else record_id
             for record_id in record_ids
         ]
         update = BATCHES.update().where(BATCHES.c.key == batch.key)

@@ -22,6 +22,7 @@ from consilium.database import (
 from consilium.ingest import pending_restrictions
 from consilium.ingest.queue import traffic
 from consilium.ingest.queue.api import RetrySeed
+from consilium.ingest.queue.assigned_ids import record_key
 from consilium.ingest.queue.leases import Leases
 from consilium.ingest.queue.tables import (
     BATCHES,
@@ -532,11 +533,6 @@ class Inbox:
 def batch_key(database: Database, key: bytes) -> bytes:
     """Return the keyed hash of a batch's idempotency key."""
     return database.lookup("queue.batch", key)
-
-
-def record_key(database: Database, record_id: bytes) -> bytes:
-    """Return the keyed hash of an assigned record id."""
-    return database.lookup("queue.record", record_id)
 
 
 def account_key(database: Database, identity: bytes) -> bytes:

@@ -11,6 +11,7 @@ from consilium.client.crypto import boxes
 from consilium.config.loader import Config
 from consilium.database import DatabaseTransaction, read_sqlite
 from consilium.ingest.queue import inbox
+from consilium.ingest.queue.assigned_ids import record_key
 from consilium.ingest.queue.contents import QueueHasher
 from consilium.ingest.queue.tables import (
     BLOCKED,
@@ -68,11 +69,11 @@ def _load_references(transaction: DatabaseTransaction, legacy_db: sqlite3.Connec
     for page in _pages(legacy_db, query):
         rows = [
             {
-                "record": inbox.record_key(database, record_id),
+                "record": record_key(database, record_id),
                 "patient": database.patient_ref(identity),
                 "batch": inbox.batch_key(database, idempotency_key),
                 "ledger_id": transaction.encrypt(database.patient_ref(identity), ledger_id),
-                "earlier": earlier_record_id and inbox.record_key(database, earlier_record_id),
+                "earlier": earlier_record_id and record_key(database, earlier_record_id),
             }
             for record_id, identity, ledger_id, earlier_record_id, idempotency_key in page
         ]
@@ -82,7 +83,7 @@ def _load_references(transaction: DatabaseTransaction, legacy_db: sqlite3.Connec
             {
                 "mark": reference_hash,
                 "patient": database.patient_ref(identity),
-                "record": inbox.record_key(database, record_id),
+                "record": record_key(database, record_id),
             }
             for reference_hash, identity, record_id in page
         ]

@@ -8,8 +8,8 @@ import sqlalchemy as sa
 
 from consilium.database import Database
 from consilium.ingest.queue.contents import Share, decode_share
-from consilium.ingest.queue.inbox import GROUP_BYTES_MAX, GROUP_PARTS_MAX, record_key
-from consilium.ingest.queue.tables import BATCHES, PARTS, RECORDS
+from consilium.ingest.queue.inbox import GROUP_BYTES_MAX, GROUP_PARTS_MAX
+from consilium.ingest.queue.tables import BATCHES, PARTS
 
 _IS_PATIENTS: Final = PARTS.c.patient == sa.bindparam("of", type_=sa.LargeBinary)
 # SQLite finds a minimum or a maximum in the index only if the query asks for nothing else.
@@ -46,17 +46,6 @@ def number_range(database: Database, account: bytes) -> tuple[int, int] | None:
     with database.read() as transaction:
         numbers = list[Any](transaction.execute(_RANGE, {"of": database.patient_ref(account)}).one())
     return None if numbers[0] is None else (numbers[0], numbers[1])
-
-
-def has_record(database: Database, record_id: bytes) -> bool:
-    """Return whether a pending part has the record to which the queue assigned this id."""
-    is_pending = sa.exists().where(
-        RECORDS.c.record == record_key(database, record_id),
-        PARTS.c.patient == RECORDS.c.patient,
-        PARTS.c.batch == RECORDS.c.batch,
-    )
-    with database.read() as transaction:
-        return bool(transaction.execute(sa.select(is_pending)).scalar())
 
 
 def after(database: Database, account: bytes, number: int) -> list[PendingPart]:

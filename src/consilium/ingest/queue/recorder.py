@@ -41,11 +41,11 @@ from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.matching.registrations import is_queued_report
 from consilium.ingest.pending_restrictions import has_pending, submit_pending
 from consilium.ingest.queue.accounts import Accounts
+from consilium.ingest.queue.assigned_ids import has_record
 from consilium.ingest.queue.contents import Item, Person, Share, encode
 from consilium.ingest.queue.held_parts import KEY_ERASED
 from consilium.ingest.queue.inbox import Inbox, QueuedPatient, Row, Run
 from consilium.ingest.queue.patients import document, minimal_patient
-from consilium.ingest.queue.pending_parts import has_record
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.ingest.validation.bundle import Bundle, Entry
 from consilium.ledger.errors import Refused

@@ -20,8 +20,8 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ingest.intake import BundleFile, ExternalAccount, Intake
 from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.queue.assigned_ids import has_record
 from consilium.ingest.queue.import_leases import import_lease
-from consilium.ingest.queue.pending_parts import has_record
 from consilium.ingest.validation.bundle import parse_bundle
 
 NAME: Final = f"{chart.GIVEN} {chart.FAMILY}"

@@ -16,8 +16,8 @@ from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.catching_up import require_recent_block, require_repaired
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.accounts import Accounts
+from consilium.ingest.queue.assigned_ids import has_record
 from consilium.ingest.queue.import_leases import import_lease
-from consilium.ingest.queue.pending_parts import has_record
 from consilium.ingest.reclassification.with_journal import reclassify
 from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
