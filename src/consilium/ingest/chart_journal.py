@@ -202,7 +202,9 @@ class ChartJournal:
             await asyncio.to_thread(
                 hold_late_preliminaries, self.database, job.source, job.patient, changes.late_preliminaries
             )
-        await self.note_care(job.patient, changes, job.run.writer if job.run else b"")
+        await self.note_care(
+            job.patient, changes, job.run.writer if job.run else b"", is_queued=job.run is not None
+        )
         if changes.payloads and job.run is not None:
             await job.run.keep_same(changes.same)
 
@@ -215,15 +217,32 @@ class ChartJournal:
             partial(self._classifier.note_served_ids, job.patient, changes),
         ]
 
-    async def note_care(self, patient: bytes, changes: DeduplicationResult, creator: bytes = b"") -> None:
-        """Durably store what the changes say about the patient's care and death."""
-        if versions := care_events.followed_versions(changes, self.database.config):
+    async def note_care(
+        self, patient: bytes, changes: DeduplicationResult, creator: bytes = b"", *, is_queued: bool = False
+    ) -> None:
+        """Durably store what the changes say about the patient's care and death.
+
+        Changes that are not queued may never be written, so they end a death only in `end_deaths`.
+        """
+        if versions := care_events.followed_versions(
+            changes, self.database.config, is_tentative=not is_queued
+        ):
             versions = await care_events.with_names(self._session, versions)
             await self.database.write_grouped(
                 self._journal.note_care, patient, versions, creator, self._session.clock_ms
             )
             if any(version.fingerprint.kind in VISIT_TYPES for version in versions):
                 await attest_visit(self._session, self.database, patient)
+
+    async def end_deaths(self, patient: bytes, changes: DeduplicationResult) -> None:
+        """Forget the deaths that written changes have corrected. After a crash, `deaths.corrections` does that."""
+        if not any(fingerprint.kind == "Patient" for fingerprint in changes.fingerprints):
+            return
+        versions = care_events.followed_versions(changes, self.database.config)
+        if record_ids := care_events.ended_reports(versions):
+            await self.database.write_grouped(
+                self._journal.change_deaths, patient, (), record_ids, self._session.clock_ms
+            )
 
     async def write_once(
         self,
@@ -270,6 +289,8 @@ class ChartJournal:
         """
         if not changes.payloads:
             await self.observe(job.patient, changes)
+        if job.run is None:
+            await self.end_deaths(job.patient, changes)
         if (changes.duplicates or changes.older) and any(map(_reports_death, job.bundle.entries)):
             await recorded_care.recheck_deaths(self._session, self._journal, job.patient, changes.same)
         types = {entry.resource_type for entry in job.bundle.entries}

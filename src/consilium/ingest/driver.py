@@ -152,6 +152,8 @@ class ImportDriver:
             await self._anchor(patient, secrets.token_bytes(32), changes, class_map)
         elif self._journal:
             await self._journal.observe(patient, changes)
+        if self._journal:
+            await self._journal.end_deaths(patient, changes)
 
     async def reclassify(
         self, patient: bytes, changes: DeduplicationResult, class_map: ClassMap | None

@@ -13,6 +13,7 @@ from consilium.database import care_relationships, recorded_deaths
 from consilium.database.care_relationships import AFTER_CARE_MS, BEFORE_CARE_MS
 from consilium.gateway.protocols.ihe.backfill import IndexBackfill
 from consilium.gateway.shared.state.corrected_deaths import corrected_deaths_job
+from consilium.ingest.chart_journal import ChartJournal
 from consilium.ingest.matching.care_events import care_of
 from consilium.ingest.queue.api import Change
 from consilium.ledger.errors import Refused
@@ -264,8 +265,21 @@ async def test_a_death_holds_if_the_import_of_an_update_fails(sources, is_death_
         pytest.raises(Refused, match="unreachable"),
     ):
         await sources.file(export((dead_nora if is_death_repeated else NORA) | {"gender": "other"}))
+    assert await is_dead(sources)
     await send(sources, "file", export(dead_nora))
     assert await is_dead(sources)
+
+
+async def test_a_correction_ends_a_death_although_its_import_stops_after_writing(sources):
+    await send(sources, "file", export(NORA | {"deceasedBoolean": True}))
+    with (
+        mock.patch.object(ChartJournal, "after_writing", side_effect=Refused("database.unreachable")),
+        pytest.raises(Refused, match="unreachable"),
+    ):
+        await sources.file(export(NORA))
+    await sources.drain()
+    await corrected_deaths_job(sources.session, sources.journal).run_once()
+    assert not await is_dead(sources)
 
 
 async def test_an_old_file_does_not_bring_back_a_corrected_death(sources):
@@ -276,10 +290,11 @@ async def test_an_old_file_does_not_bring_back_a_corrected_death(sources):
     assert not await is_dead(sources)
 
 
-@pytest.mark.parametrize("is_deceased", [False, True])
-async def test_a_correction_by_another_record_decides_a_death(sources, is_deceased):
+@pytest.mark.parametrize(("is_deceased", "is_before_upgrade"), [(False, False), (False, True), (True, True)])
+async def test_a_correction_by_another_record_decides_a_death(sources, is_deceased, is_before_upgrade):
     job = corrected_deaths_job(sources.session, sources.journal)
-    await job.run_once()
+    if not is_before_upgrade:
+        await job.run_once()
     death = export(NORA | {"deceasedBoolean": True})
     await send(sources, "file", death)
     await send(

@@ -54,6 +54,8 @@ class Version(NamedTuple):
     payload: Payload | None
     names: following_events.Names = following_events.Names()
     """Whom the record names as responsible. `with_names` sets it."""
+    is_tentative: bool = False
+    """True if no queue will repeat a failed write, so that the version must not end a death yet."""
 
     @property
     def reports_death(self) -> bool:
@@ -66,7 +68,9 @@ class Version(NamedTuple):
         return self.fingerprint.kind == "Patient" and _resource_of(self).get("deceasedBoolean") is False
 
 
-def followed_versions(changes: DeduplicationResult, config: Config | None = None) -> list[Version]:
+def followed_versions(
+    changes: DeduplicationResult, config: Config | None = None, *, is_tentative: bool = False
+) -> list[Version]:
     """Return the changes that can affect a care relationship, a follower, the inbox or a recorded death."""
     rules = result_rules_of(config)
     withdrawn = {fingerprint.record: fingerprint for fingerprint in changes.withdrawn}
@@ -76,7 +80,7 @@ def followed_versions(changes: DeduplicationResult, config: Config | None = None
         if not fingerprint.withdrawal and fingerprint.record not in withdrawn
     ]
     return [
-        Version(fingerprint, changes.history.get(fingerprint.record, ()), payload)
+        Version(fingerprint, changes.history.get(fingerprint.record, ()), payload, is_tentative=is_tentative)
         for fingerprint, payload in (*written, *((fingerprint, None) for fingerprint in withdrawn.values()))
         if fingerprint.kind in _FOLLOWED_TYPES
         or (payload and may_need_person(fingerprint.kind, payload.raw, rules))
@@ -208,11 +212,21 @@ def _note_death(
     record_ids = set(stored_ids or ())
     if version.reports_death:  # The earlier reports stay, because this version may never be recorded.
         record_ids.add(version.fingerprint.record)
-    else:
-        record_ids -= {fingerprint.record for fingerprint in version.earlier}
+    elif not version.is_tentative:
+        record_ids -= ended_reports([version])
     if stored_ids is None and not record_ids and not is_new_chart:
         return  # Another record of an earlier release may report a death, and the backfill will read it.
     _store_deaths(transaction, patient, stored_ids, record_ids, now_ms)
+
+
+def ended_reports(versions: Sequence[Version]) -> set[bytes]:
+    """Return the ids of the records that a Patient without a death replaces."""
+    return {
+        earlier.record
+        for version in versions
+        if version.fingerprint.kind == "Patient" and not version.reports_death
+        for earlier in version.earlier
+    }
 
 
 def forget_unwritten_deaths(

@@ -11,6 +11,7 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from consilium.client.operations.network.history import RecordLine, records_of
+from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.operations.records.records import Payload, general_compartment
 from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -50,7 +51,7 @@ async def recheck_deaths(
 ) -> None:
     """Note the deaths that the chart reports, and forget those in records that an import has skipped.
 
-    A death is noted before its record is written, and a correction ends it before the correction is written.
+    A death is noted before its record is written, and a queued correction ends it before it is written.
     """
     histories = await asyncio.to_thread(_histories, journal, patient, (), {"Patient"}, session.clock_ms)
     current_ids = {line.record for line in await own_lines(session, patient) if line.later is None}
@@ -70,11 +71,13 @@ async def corrected_deaths(session: Session, journal: IntakeJournal, patient: by
     """Return the noted reports of death whose newest version on the ledger reports none."""
     if not (noted_ids := await journal.database.query_grouped(journal.death_reports, patient)):
         return set()
-    later_by_record = {line.record: line.later for line in await records_of(session.rpc, patient)}
+    lines = await records_of(session.rpc, patient)
+    later_by_record = {line.record: line.later for line in lines}
+    current_ids = {line.record for line in newest_lines(lines, [line for line in lines if line.visible])}
     ids_by_newest: dict[bytes, set[bytes]] = {}
-    for record_id in filter(later_by_record.get, noted_ids):
+    for record_id in filter(later_by_record.get, noted_ids - current_ids):
         newest_id = record_id
-        while later_id := later_by_record.get(newest_id):
+        while newest_id not in current_ids and (later_id := later_by_record.get(newest_id)):
             newest_id = later_id
         ids_by_newest.setdefault(newest_id, set()).add(record_id)
     corrected_ids: set[bytes] = set()

@@ -21,7 +21,7 @@ type _CorrectedReports = tuple[bytes, set[bytes]]
 
 
 def corrected_deaths_job(session: Session, journal: IntakeJournal) -> Follower[_CorrectedReports]:
-    """Return the job."""
+    """Return the job. It starts at the first event, because earlier releases did not follow the corrections."""
 
     async def find(entry: EventAt) -> _CorrectedReports | None:
         patient = entry.event.subjects[0]
@@ -45,5 +45,4 @@ def corrected_deaths_job(session: Session, journal: IntakeJournal) -> Follower[_
         apply=forget,
         patient_of=lambda event: event.subjects[0],
         subject=session.identity,
-        starts_now=True,
     )
