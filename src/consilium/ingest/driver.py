@@ -32,7 +32,7 @@ from consilium.ingest.matching.deduplication import RecordDeduplicator
 from consilium.ingest.matching.fingerprints import Fingerprinter
 from consilium.ingest.matching.moved_copies import is_moved_copy
 from consilium.ingest.matching.moved_records import drop_returning
-from consilium.ingest.matching.reconciliation import read_own_record
+from consilium.ingest.matching.reconciliation import OwnRecord, read_corrected
 from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.matching.related_records import have_senders_keys
 from consilium.ingest.payloads import Prepared, labelled_as_repair
@@ -99,7 +99,7 @@ class ImportDriver:
         if run and changes.same and (lost_ids := await run.find_lost(changes.same.values())):
             prepared, changes = await in_thread(self._compare, job, lost_ids, contents, prepared)
         while changes.wanted:
-            contents |= await self._read(list(changes.wanted))
+            contents |= await self._read(list(changes.wanted), changes.current_ids)
             prepared, changes = await in_thread(self._compare, job, lost_ids, contents, prepared)
         class_map = await job.open_account()
         if journal:
@@ -161,9 +161,14 @@ class ImportDriver:
         """Record new versions that inherit no category from the versions that they replace. Raises as `write`."""
         await self._anchor(patient, secrets.token_bytes(32), changes, class_map)
 
-    async def _read(self, record_ids: Sequence[bytes]) -> dict[bytes, bytes | None]:
+    async def _read(
+        self, record_ids: Sequence[bytes], current_ids: Collection[bytes]
+    ) -> dict[bytes, bytes | None]:
         """Return the content of the institution's own records, with None for the permanently unreadable ones."""
-        read = partial(read_own_record, self._session)
+
+        async def read(record_id: bytes) -> OwnRecord | None:
+            return (await read_corrected(self._session, record_id, is_current=record_id in current_ids))[1]
+
         if None in (own_records := await in_parts(record_ids, read)):
             await wait_until_visible(self._session.rpc)  # Another process may have only just recorded one.
             await require_blocks_of(self._session, record_ids)

@@ -44,7 +44,7 @@ from consilium.ingest.matching.fingerprints import (
     parse,
 )
 from consilium.ingest.matching.order_status import with_status
-from consilium.ingest.matching.reconciliation import OwnRecord, read_own_record
+from consilium.ingest.matching.reconciliation import OwnRecord, read_corrected, read_own_record
 from consilium.ingest.payloads import FHIR_JSON
 from consilium.ingest.validation.sender_addresses import base_in
 from consilium.ingest.withdrawn_versions import RESTRICTED_LABEL, withdrawn
@@ -198,7 +198,10 @@ class RevisionResolver:
         """Add a new version that copies an earlier record, optionally with a new status. Skip it if the status is
         unchanged.
         """
-        fingerprint, origin_record = copy.new, await read_own_record(self._session, copy.origin)
+        fingerprint = copy.new
+        _, origin_record = await read_corrected(
+            self._session, copy.origin, is_current=copy.origin in changes.current_ids
+        )
         if origin_record is None:
             reason = (
                 "A message changes this record, but the record cannot be read. Ask the sender to resend it."

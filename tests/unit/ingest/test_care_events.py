@@ -270,6 +270,31 @@ async def test_a_death_holds_if_the_import_of_an_update_fails(sources, is_death_
     assert await is_dead(sources)
 
 
+@pytest.mark.integration
+async def test_a_death_holds_if_its_queued_correction_is_refused(sources):
+    await send(sources, "connector", NORA | {"deceasedBoolean": True})
+    with mock.patch(
+        "consilium.ingest.driver.recording.import_records", side_effect=Refused("writing.stopped")
+    ):
+        await send(sources, "connector", NORA)
+    assert await is_dead(sources)
+
+
+async def test_the_upgrade_restores_a_death_that_a_failed_import_removed(sources):
+    await send(sources, "file", export(NORA | {"deceasedBoolean": True}))
+    with (
+        mock.patch(
+            "consilium.ingest.driver.recording.import_records", side_effect=Refused("rpc.unreachable")
+        ),
+        pytest.raises(Refused, match="unreachable"),
+    ):
+        await sources.file(export(NORA))
+    with sources.database.write() as transaction:  # Version 0.5.0 did this before it wrote the update.
+        recorded_deaths.put(transaction, sources.account(), [])
+    await IndexBackfill(sources.journal, sources.session).run()
+    assert await is_dead(sources)
+
+
 async def test_a_correction_ends_a_death_although_its_import_stops_after_writing(sources):
     await send(sources, "file", export(NORA | {"deceasedBoolean": True}))
     with (

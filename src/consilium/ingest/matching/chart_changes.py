@@ -63,6 +63,7 @@ class DeduplicationResult:
         renaming: The number of Patients that were skipped, because a result or a document had another identity.
         completed: The new versions that keep content from their previous version, and therefore its categories.
         wanted: The records whose content the comparison needs. The caller must read them and compare again.
+        current_ids: The wanted or copied records that are their resource's newest version in the index.
     """
 
     payloads: list[Payload] = field(default_factory=list)
@@ -88,6 +89,7 @@ class DeduplicationResult:
     renaming: int = 0
     completed: set[bytes] = field(default_factory=set)
     wanted: set[bytes] = field(default_factory=set)
+    current_ids: set[bytes] = field(default_factory=set)
 
     def drop(self, record_ids: Collection[bytes]) -> int:
         """Remove the payloads and withdrawals with these ids, and return the number of those payloads."""

@@ -133,6 +133,7 @@ class ChartEditor:
         fingerprint = old_version._replace(
             record=self.new_id(f"copy of {last_recorded.record.hex()}"), earlier=last_recorded.record
         )
+        self._note_if_current(old_version.record)
         self.changes.copies.append(RecordCopy(fingerprint, old_version.record, status))
         self.changes.corrected[fingerprint.record] = last_recorded.record
         self.changes.history[fingerprint.record] = [version for version in versions if version.record]
@@ -150,7 +151,12 @@ class ChartEditor:
             return self.added_payloads[version.record].raw
         if version.record and version.record not in self._contents and version.record not in self.added_ids:
             self.changes.wanted.add(version.record)
+            self._note_if_current(version.record)
         return self._contents.get(version.record)
+
+    def _note_if_current(self, record_id: bytes) -> None:
+        if (newest := last_record(self._index.find(record_id))) and newest.record == record_id:
+            self.changes.current_ids.add(record_id)
 
     def resource(self, version: RecordFingerprint) -> Mapping[str, Any] | None:
         """Return a version's parsed content, or None as `content` does."""

@@ -227,6 +227,14 @@ class IntakeJournal:
         query = ACCOUNTS.select().where(ACCOUNTS.c.patient > after, ~is_checked)
         return self._accounts(query.order_by(ACCOUNTS.c.patient).limit(limit))
 
+    def with_failed_imports(self, after: bytes, limit: int) -> list[bytes]:
+        """Return accounts like `unindexed`, but those for which an import began and has not finished."""
+        has_failed = sa.exists().where(
+            IMPORTS.c.patient == ACCOUNTS.c.patient, IMPORTS.c.is_done == sa.false()
+        )
+        query = ACCOUNTS.select().where(ACCOUNTS.c.patient > after, has_failed)
+        return self._accounts(query.order_by(ACCOUNTS.c.patient).limit(limit))
+
     def restored(self, after: bytes, limit: int) -> list[bytes]:
         """Return accounts like `unindexed`, but those that have not been compared with the ledger since a restore."""
         query = ACCOUNTS.select().join(RESTORED, RESTORED.c.patient == ACCOUNTS.c.patient)

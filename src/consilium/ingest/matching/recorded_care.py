@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from consilium.client.operations.network.history import RecordLine, records_of
-from consilium.client.operations.records.corrections import newest_lines
+from consilium.client.operations.network.history import RecordLine
+from consilium.client.operations.records import corrections
 from consilium.client.operations.records.records import Payload, general_compartment
 from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -54,7 +54,8 @@ async def recheck_deaths(
     A death is noted before its record is written, and a queued correction ends it before it is written.
     """
     histories = await asyncio.to_thread(_histories, journal, patient, (), {"Patient"}, session.clock_ms)
-    current_ids = {line.record for line in await own_lines(session, patient) if line.later is None}
+    lines = await own_lines(session, patient) if histories else ()
+    current_ids = {line.record for line in lines if line.later is None}
     reporting_ids = set()
     for *_, newest in histories:
         if newest.record in current_ids and not newest.withdrawal:
@@ -69,17 +70,11 @@ async def recheck_deaths(
 
 async def corrected_deaths(session: Session, journal: IntakeJournal, patient: bytes) -> set[bytes]:
     """Return the noted reports of death whose newest version on the ledger reports none."""
-    if not (noted_ids := await journal.database.query_grouped(journal.death_reports, patient)):
-        return set()
-    lines = await records_of(session.rpc, patient)
-    later_by_record = {line.record: line.later for line in lines}
-    current_ids = {line.record for line in newest_lines(lines, [line for line in lines if line.visible])}
+    noted_ids = list(await journal.database.query_grouped(journal.death_reports, patient))
     ids_by_newest: dict[bytes, set[bytes]] = {}
-    for record_id in filter(later_by_record.get, noted_ids - current_ids):
-        newest_id = record_id
-        while newest_id not in current_ids and (later_id := later_by_record.get(newest_id)):
-            newest_id = later_id
-        ids_by_newest.setdefault(newest_id, set()).add(record_id)
+    for record_id, newest_id in zip(noted_ids, await corrections.newest(session, noted_ids), strict=True):
+        if newest_id != record_id:
+            ids_by_newest.setdefault(newest_id, set()).add(record_id)
     corrected_ids: set[bytes] = set()
     for newest_id, record_ids in ids_by_newest.items():
         if (record := await read_own_record(session, newest_id)) and not is_deceased(record.resource):

@@ -618,6 +618,12 @@ class IngestionPipeline:
         """
         if len(parts) == 1:
             _log.error("receiving.refused", code=refusal.code, detail=refusal.detail, source=parts[0].source)
+            try:
+                await self._queue_recorder.restore_deaths(identity, parts[0])
+            except Refused as error:
+                if must_wait(error):
+                    raise
+                _log.error("receiving.refused", code=error.code, detail=error.detail, source=parts[0].source)
             await self._settle(
                 identity, part_numbers, parts, RecordingProgress(ledger_ids=progress.ledger_ids), refusal
             )

@@ -33,7 +33,7 @@ from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerpr
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.moved_records import drop_returning
 from consilium.ingest.matching.order_status import with_status
-from consilium.ingest.matching.reconciliation import read_own_record
+from consilium.ingest.matching.reconciliation import read_corrected
 from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.matching.related_records import RelatedRecords, have_senders_keys, keys_of
 from consilium.ingest.payloads import FHIR_JSON, Prepared
@@ -115,6 +115,8 @@ class ChartPreview:
         self._index = RecordIndex()
         self._targets: dict[str, dict[bytes, Target]] = {}
         self._contents: dict[bytes, bytes | None] = {}
+        self._read_ids: dict[bytes, bytes] = {}
+        """The record from which each content was read. It is another one after `records correct`."""
         self._classes: dict[bytes, tuple[int, ...]] = {}
         self._duplicate_ids: dict[bytes, bytes] = {}
 
@@ -166,7 +168,12 @@ class ChartPreview:
         try:
             while wanted_ids := self._wanted(changes := await asyncio.to_thread(compare)):
                 for record_id in wanted_ids:
-                    own_record = await read_own_record(self._session, record_id, skips_missing=True)
+                    self._read_ids[record_id], own_record = await read_corrected(
+                        self._session,
+                        record_id,
+                        is_current=record_id in changes.current_ids,
+                        skips_missing=True,
+                    )
                     self._contents[record_id] = own_record.raw if own_record and own_record.resource else None
         except Refused as refusal:
             if refusal.code != "bundle.condition_failed":
@@ -240,16 +247,19 @@ class ChartPreview:
                 if fingerprint.withdrawal
                 else self._fingerprinter.rewritten(fingerprint, header, raw)
             )
-        recorded_ids = list(set(changes.corrected.values()).difference(self._classes))
+        earlier_ids = {
+            new_id: self._read_ids.get(old_id, old_id) for new_id, old_id in changes.corrected.items()
+        }
+        recorded_ids = list(set(earlier_ids.values()).difference(self._classes))
         rules = [partial(_protection_of, record_id) for record_id in recorded_ids]
         protections = dict(zip(recorded_ids, await judge_all(self._session.rpc.states, rules), strict=True))
         changes.drop(
-            {new_id for new_id, old_id in changes.corrected.items() if protections.get(old_id) == "erased"}
+            {new_id for new_id, old_id in earlier_ids.items() if protections.get(old_id) == "erased"}
         )
         for position, (payload, fingerprint) in enumerate(
             zip(changes.payloads, changes.fingerprints, strict=True)
         ):
-            earlier_id = changes.corrected.get(fingerprint.record, b"")
+            earlier_id = earlier_ids.get(fingerprint.record, b"")
             inherited = self._classes.get(earlier_id, ())
             if protections.get(earlier_id) == "sensitive":
                 inherited = await asyncio.to_thread(

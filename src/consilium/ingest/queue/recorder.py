@@ -38,6 +38,7 @@ from consilium.ingest.matching.discarded_records import may_have_lost_blocks
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.lost_records import LostRecordFinder, is_intact
 from consilium.ingest.matching.patient_matching import OperatorChoice
+from consilium.ingest.matching.recorded_care import recheck_deaths
 from consilium.ingest.matching.registrations import is_queued_report
 from consilium.ingest.pending_restrictions import has_pending, submit_pending
 from consilium.ingest.queue.accounts import Accounts
@@ -161,6 +162,11 @@ class QueueRecorder:
             Refused: `rpc.*`.
         """
         await self._catch_ups.call(None)
+
+    async def restore_deaths(self, identity: bytes, part: Share) -> None:
+        """Count a death again if a refused part would have corrected it. Raises Refused `rpc.*` or `database.*`."""
+        if any(item.kind == "Patient" for item in part.items):
+            await recheck_deaths(self._session, self._journal, identity, ())
 
     async def _catch_up(self, callers: list[None]) -> list[None]:
         await wait_until_visible(self._session.rpc)

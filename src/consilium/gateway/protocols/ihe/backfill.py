@@ -1,7 +1,7 @@
 """Index the patients whom the import journal knows but the patient index does not.
 
 Earlier releases had no index or fewer terms, and a restore can bring back accounts that are newer than the
-backup's index. Two further passes find the deaths and the current care in the records that a restored database lacks,
+backup's index. Further passes find the deaths and the current care in the records that a restored database lacks,
 and in those that earlier releases wrote.
 """
 
@@ -49,8 +49,12 @@ class IndexBackfill:
         self._institution = institution
         self._last_patient_ref = b""
         self._is_done = False
-        self._last_restored_ref: bytes | None = b""
-        self._last_checked_ref: bytes | None = b""
+        self._later_passes = [
+            (journal.restored, self._compare_restored),
+            (journal.without_vital_status, self._check_vital_status),
+            (journal.with_failed_imports, self._restore_deaths),
+        ]
+        self._last_checked_ref = b""
         self._unfinished: dict[bytes, Callable[[bytes], Awaitable[None]]] = {}
         """The accounts that the pass has reached and not finished, each with its step."""
         self._may_have_failures = True
@@ -72,18 +76,13 @@ class IndexBackfill:
             await self._handle(accounts, self._index)
             self._last_patient_ref = max([self._last_patient_ref, *map(self._database.patient_ref, accounts)])
             self._is_done = not accounts
-        while self._last_restored_ref is not None:
-            accounts = await self._database.query(
-                self._journal.restored, self._last_restored_ref, ACCOUNTS_PER_QUERY
-            )
-            await self._handle(accounts, self._compare_restored)
-            self._last_restored_ref = max(map(self._database.patient_ref, accounts), default=None)
-        while self._last_checked_ref is not None:
-            accounts = await self._database.query(
-                self._journal.without_vital_status, self._last_checked_ref, ACCOUNTS_PER_QUERY
-            )
-            await self._handle(accounts, self._check_vital_status)
-            self._last_checked_ref = max(map(self._database.patient_ref, accounts), default=None)
+        while self._later_passes:
+            list_accounts, step = self._later_passes[0]
+            accounts = await self._database.query(list_accounts, self._last_checked_ref, ACCOUNTS_PER_QUERY)
+            await self._handle(accounts, step)
+            self._last_checked_ref = max(map(self._database.patient_ref, accounts), default=b"")
+            if not accounts:
+                del self._later_passes[0]
         if self._may_have_failures:
             await self._finish(list(self._unfinished), is_complete=True)
             self._may_have_failures = bool(self._unfinished)
@@ -143,12 +142,18 @@ class IndexBackfill:
                 await recorded_care.note_missing(session, journal, account, reconciliation.missing)
         await self._database.run(journal.note_compared, account)
 
+    async def _restore_deaths(self, account: bytes) -> None:
+        """Note the deaths in a chart again, because version 0.5.0 forgot one if the import of an update failed."""
+        await require_recent_block(self._institution)
+        async with import_lease(self._database, account):
+            await recorded_care.recheck_deaths(self._institution, self._journal, account, ())
+
     async def _check_vital_status(self, account: bytes) -> None:
         if patient_records := await self._patient_records(account):
             await self._note_care_and_deaths(account, patient_records)
 
     async def _note_care_and_deaths(self, account: bytes, patient_records: dict[bytes, bytes]) -> None:
-        """Note the deaths last, because their row ends the second pass for an account."""
+        """Note the deaths last, because their row ends their pass for an account."""
         try:
             await recorded_care.note_current(self._institution, self._journal, account)
         except Refused as refusal:

@@ -1,0 +1,84 @@
+"""A later message builds on the version that `records correct` has made current, and not on the one that it replaced."""
+
+import json
+
+import pytest
+
+from consilium.appkit import deaths
+from consilium.client.operations.records import corrections
+from consilium.client.operations.records.records import Payload, import_records
+from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
+from consilium.gateway.shared.queued.previews import Previews
+from consilium.gateway.shared.state.corrected_deaths import corrected_deaths_job
+from consilium.ingest.matching.reconciliation import read_own_record
+from consilium.ingest.queue.import_leases import import_lease
+from tests.unit.ingest.correction_cases import PENICILLIN, adt, potassium
+from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
+from tests.unit.ingest.sources import Sources, hl7
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture
+async def sources(opened):
+    async with opened() as hospital:
+        yield Sources(hospital)
+
+
+async def send(sources, route, message):
+    await getattr(sources, route)(message)
+    await sources.drain()
+
+
+async def correct(sources, kind, elements, category=GENERAL):
+    """Replace the only record of a type with one that has other elements. None removes an element."""
+    ((line, resource),) = await sources.chart(kind)
+    record = await read_own_record(sources.session, line.record)
+    resource = json.loads(record.raw) | {"id": "correction"} | elements
+    raw = json.dumps({name: value for name, value in resource.items() if value is not None}).encode()
+    header = record.header.__replace__(full_url="")
+    imported = await import_records(
+        sources.session, sources.account(), [Payload(raw, header, (category,))], unsorted=True
+    )
+    await sources.drain()
+    await send(sources, "mllp", potassium(1, 4.1))  # The journal now knows the record, as after an import.
+    await corrections.correct(sources.session, {imported.records[0]: line.record})
+    await sources.drain()
+
+
+@pytest.mark.parametrize("route", ["mllp", "file"])
+@pytest.mark.parametrize("has_died", [True, False])
+async def test_a_new_name_keeps_the_corrected_vital_status(sources, route, has_died):
+    await send(sources, route, adt(1, death="" if has_died else "20260309|Y"))
+    await correct(sources, "Patient", {"deceasedDateTime": "2026-03-09" if has_died else None})
+    await send(sources, route, adt(2).replace("Gale^", "Gale-Marsh^"))
+    await corrected_deaths_job(sources.session, sources.journal).run_once()
+    ((_, patient),) = await sources.chart("Patient")
+    assert (patient["name"][0]["family"], "deceasedDateTime" in patient) == ("Gale-Marsh", has_died)
+    assert await deaths.has_died(sources.session, sources.database, [sources.account()]) == has_died
+
+
+async def test_a_status_change_keeps_the_corrected_order(sources):
+    await send(sources, "mllp", hl7("ORM^O01", 1, "ORC|NW|P1", "OBR|1|P1||2823-3^K^LN"))
+    await correct(sources, "ServiceRequest", {"code": {"text": "Sodium"}})
+    await send(sources, "mllp", hl7("ORM^O01", 2, "ORC|HD|P1"))
+    ((_, order),) = await sources.chart("ServiceRequest")
+    assert (order["status"], order["code"]) == ("on-hold", {"text": "Sodium"})
+
+
+async def test_an_update_keeps_a_corrected_reaction_and_its_category_while_queued_and_afterwards(sources):
+    reaction = [{"manifestation": [{"text": "Collapse"}]}]
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    await correct(sources, "AllergyIntolerance", {"reaction": reaction}, RESTRICTED)
+    async with import_lease(sources.database, sources.account()):
+        await sources.mllp(adt(2, "AL1|1|DA|7980^Penicillin G^RXNORM|||20200101"))
+        queued = await Previews(sources.session, sources.journal).of(sources.account())
+    (payload,) = (
+        version.payload
+        for run in queued.runs
+        for version in run.versions
+        if version.payload.header.resource_type == "AllergyIntolerance"
+    )
+    assert (json.loads(payload.raw)["reaction"], GENERAL in payload.classes) == (reaction, False)
+    ((line, allergy),) = await sources.chart("AllergyIntolerance")
+    assert (allergy["reaction"], await sources.is_general(line)) == (reaction, False)
