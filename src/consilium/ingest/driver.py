@@ -32,11 +32,11 @@ from consilium.ingest.matching.deduplication import RecordDeduplicator
 from consilium.ingest.matching.fingerprints import Fingerprinter
 from consilium.ingest.matching.moved_copies import is_moved_copy
 from consilium.ingest.matching.moved_records import drop_returning
-from consilium.ingest.matching.reconciliation import OwnRecord, read_corrected
+from consilium.ingest.matching.reconciliation import OwnRecord
 from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.matching.related_records import have_senders_keys
 from consilium.ingest.payloads import Prepared, labelled_as_repair
-from consilium.ingest.revisions import RevisionResolver
+from consilium.ingest.revisions import RevisionResolver, read_contents
 from consilium.ingest.validation.bundle import Entry
 from consilium.ledger.errors import Refused
 
@@ -99,7 +99,7 @@ class ImportDriver:
         if run and changes.same and (lost_ids := await run.find_lost(changes.same.values())):
             prepared, changes = await in_thread(self._compare, job, lost_ids, contents, prepared)
         while changes.wanted:
-            contents |= await self._read(list(changes.wanted), changes.current_ids)
+            contents |= await self._read(patient, changes)
             prepared, changes = await in_thread(self._compare, job, lost_ids, contents, prepared)
         class_map = await job.open_account()
         if journal:
@@ -161,21 +161,26 @@ class ImportDriver:
         """Record new versions that inherit no category from the versions that they replace. Raises as `write`."""
         await self._anchor(patient, secrets.token_bytes(32), changes, class_map)
 
-    async def _read(
-        self, record_ids: Sequence[bytes], current_ids: Collection[bytes]
-    ) -> dict[bytes, bytes | None]:
-        """Return the content of the institution's own records, with None for the permanently unreadable ones."""
+    async def _read(self, patient: bytes, changes: DeduplicationResult) -> dict[bytes, bytes | None]:
+        """Return the content of the wanted records, with None for the permanently unreadable ones."""
+        record_ids = list(changes.wanted)
 
-        async def read(record_id: bytes) -> OwnRecord | None:
-            return (await read_corrected(self._session, record_id, is_current=record_id in current_ids))[1]
+        async def read_all() -> dict[bytes, OwnRecord | None]:
+            results = await in_parts(
+                record_ids,
+                lambda record_id: read_contents(
+                    self._session, patient, record_id, is_current=record_id in changes.current_ids
+                ),
+            )
+            return {key: own_record for result in results for key, own_record in result.items()}
 
-        if None in (own_records := await in_parts(record_ids, read)):
+        if None in (own_records := await read_all()).values():
             await wait_until_visible(self._session.rpc)  # Another process may have only just recorded one.
             await require_blocks_of(self._session, record_ids)
-            own_records = await in_parts(record_ids, read)
+            own_records = await read_all()
         return {
-            record_id: own_record.raw if own_record is not None and own_record.resource else None
-            for record_id, own_record in zip(record_ids, own_records, strict=True)
+            key: own_record.raw if own_record is not None and own_record.resource else None
+            for key, own_record in own_records.items()
         }
 
     def _needs_comparison(self, job: ChartImport) -> bool:

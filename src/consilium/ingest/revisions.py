@@ -35,7 +35,12 @@ from consilium.ingest.classification.classifier import classify, is_withheld_by_
 from consilium.ingest.classification.letters import SCREENED_LABEL
 from consilium.ingest.classification.links import SourcedResource, links_of
 from consilium.ingest.classification.table import Table
-from consilium.ingest.matching.chart_changes import DeduplicationResult, RecordCopy, UnresolvedChange
+from consilium.ingest.matching.chart_changes import (
+    DeduplicationResult,
+    RecordCopy,
+    UnresolvedChange,
+    replacement_key,
+)
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
     RecordFingerprint,
@@ -44,7 +49,7 @@ from consilium.ingest.matching.fingerprints import (
     parse,
 )
 from consilium.ingest.matching.order_status import with_status
-from consilium.ingest.matching.reconciliation import OwnRecord, read_corrected, read_own_record
+from consilium.ingest.matching.reconciliation import OwnRecord, read_own_record
 from consilium.ingest.payloads import FHIR_JSON
 from consilium.ingest.validation.sender_addresses import base_in
 from consilium.ingest.withdrawn_versions import RESTRICTED_LABEL, withdrawn
@@ -88,11 +93,15 @@ class RevisionResolver:
         """
         await self._erase(patient, changes, erase)
         corrections = list(changes.corrected.items())
-        predecessors = await in_parts(corrections, lambda pair: self._predecessor(patient, pair[1]))
+        predecessors = await in_parts(
+            corrections, lambda pair: current_version(self._session, patient, pair[1])
+        )
         if None in predecessors:
             # Another process may have only just recorded a version, which must not be taken for an erased one.
             await wait_until_visible(self._session.rpc)
-            predecessors = await in_parts(corrections, lambda pair: self._predecessor(patient, pair[1]))
+            predecessors = await in_parts(
+                corrections, lambda pair: current_version(self._session, patient, pair[1])
+            )
         predecessors_by_id = {
             record_id: predecessor
             for (record_id, _), predecessor in zip(corrections, predecessors, strict=True)
@@ -168,7 +177,7 @@ class RevisionResolver:
         self, patient: bytes, payload: Payload, earlier_id: bytes, class_map: ClassMap | None
     ) -> Payload:
         """Return a FHIR update with the categories that `resolve` will let it inherit from an earlier version."""
-        if (predecessor := await self._predecessor(patient, earlier_id)) is None:
+        if (predecessor := await current_version(self._session, patient, earlier_id)) is None:
             return payload
         fingerprint = RecordFingerprint(
             earlier_id, earlier_id, b"", b"", 0, b"", payload.header.resource_type
@@ -187,7 +196,9 @@ class RevisionResolver:
             resource = parse(payload.raw)
             for link in parts(resource.get("derivedFrom")) if decision_of(resource) else ():
                 match = _CHART_REFERENCE.fullmatch(text(link.get("reference")))
-                if match and (medicine := await self._predecessor(patient, bytes.fromhex(match[1]))):
+                if match and (
+                    medicine := await current_version(self._session, patient, bytes.fromhex(match[1]))
+                ):
                     compartments = (medicine.record.compartment, *medicine.record.also)
                     changes.payloads[position] = replace(payload, compartments=compartments)
                     break
@@ -198,10 +209,9 @@ class RevisionResolver:
         """Add a new version that copies an earlier record, optionally with a new status. Skip it if the status is
         unchanged.
         """
-        fingerprint = copy.new
-        _, origin_record = await read_corrected(
-            self._session, copy.origin, is_current=copy.origin in changes.current_ids
-        )
+        fingerprint, is_current = copy.new, copy.origin in changes.current_ids
+        own_records = await read_contents(self._session, patient, copy.origin, is_current=is_current)
+        origin_record = own_records.get(replacement_key(copy.origin), own_records[copy.origin])
         if origin_record is None:
             reason = (
                 "A message changes this record, but the record cannot be read. Ask the sender to resend it."
@@ -260,13 +270,6 @@ class RevisionResolver:
         ]
         if erase is not None and (record_ids := [*changes.to_erase, *erroneous_ids]):
             await erase(patient, record_ids)
-
-    async def _predecessor(self, patient: bytes, record_id: bytes) -> _Predecessor | None:
-        """Return a record's current version, after corrections and moves within the chart, or None if it is erased."""
-        state = CertifiedState(self._session.rpc)
-        while isinstance(outcome := await state.judge(partial(_newest_version, patient, record_id)), bytes):
-            record_id, _ = moving.made_of(self._session.wallet, outcome)
-        return outcome
 
     async def _protected(
         self,
@@ -407,6 +410,31 @@ def categories_of(record: records.Record | RecordLine, class_map: ClassMap | Non
 
 def _categories(predecessor: _Predecessor, class_map: ClassMap | None) -> tuple[int, ...]:
     return (GENERAL,) if predecessor.is_general else categories_of(predecessor.record, class_map)
+
+
+async def current_version(session: Session, patient: bytes, record_id: bytes) -> _Predecessor | None:
+    """Return a record's current version, after corrections and moves within the chart, or None if it is erased."""
+    state = CertifiedState(session.rpc)
+    while isinstance(outcome := await state.judge(partial(_newest_version, patient, record_id)), bytes):
+        record_id, _ = moving.made_of(session.wallet, outcome)
+    return outcome
+
+
+async def read_contents(
+    session: Session, patient: bytes, record_id: bytes, *, is_current: bool, skips_missing: bool = False
+) -> dict[bytes, OwnRecord | None]:
+    """Return a record by its id, like `read_own_record`, and any replacement of the same type by `replacement_key`.
+
+    The journal does not learn of `records correct`, so the ledger may have replaced a record that `is_current` there.
+    """
+    read = partial(read_own_record, session, skips_missing=skips_missing)
+    own_records = {record_id: (record := await read(record_id))}
+    current = await current_version(session, patient, record_id) if is_current else None
+    if current is not None and current.identifier != record_id:
+        replacement = await read(current.identifier)
+        if len({version.resource.get("resourceType") for version in (record, replacement) if version}) <= 1:
+            own_records[replacement_key(record_id)] = replacement
+    return own_records
 
 
 def _newest_version(patient: bytes, record_id: bytes, state: StateReader) -> _Predecessor | bytes | None:

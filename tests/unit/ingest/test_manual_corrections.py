@@ -1,4 +1,4 @@
-"""A later message builds on the version that `records correct` has made current, and not on the one that it replaced."""
+"""A later message builds on the version that `records correct` has made current."""
 
 import json
 
@@ -14,9 +14,13 @@ from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.queue.import_leases import import_lease
 from tests.unit.ingest.correction_cases import PENICILLIN, adt, potassium
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
+from tests.unit.ingest.repair_fixtures import repair
 from tests.unit.ingest.sources import Sources, hl7
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.extended
+
+COLLAPSE = [{"manifestation": [{"text": "Collapse"}]}]
+WITH_ONSET = "AL1|1|DA|7980^Penicillin G^RXNORM|||20200101"
 
 
 @pytest.fixture
@@ -30,7 +34,7 @@ async def send(sources, route, message):
     await sources.drain()
 
 
-async def correct(sources, kind, elements, category=GENERAL):
+async def correct(sources, kind, elements, category=GENERAL, *, is_imported=True):
     """Replace the only record of a type with one that has other elements. None removes an element."""
     ((line, resource),) = await sources.chart(kind)
     record = await read_own_record(sources.session, line.record)
@@ -41,7 +45,8 @@ async def correct(sources, kind, elements, category=GENERAL):
         sources.session, sources.account(), [Payload(raw, header, (category,))], unsorted=True
     )
     await sources.drain()
-    await send(sources, "mllp", potassium(1, 4.1))  # The journal now knows the record, as after an import.
+    if is_imported:  # Any import adds the record to the journal.
+        await send(sources, "mllp", adt(0, f"PV1|1|O{'|' * 17}V2"))
     await corrections.correct(sources.session, {imported.records[0]: line.record})
     await sources.drain()
 
@@ -66,19 +71,49 @@ async def test_a_status_change_keeps_the_corrected_order(sources):
     assert (order["status"], order["code"]) == ("on-hold", {"text": "Sodium"})
 
 
-async def test_an_update_keeps_a_corrected_reaction_and_its_category_while_queued_and_afterwards(sources):
-    reaction = [{"manifestation": [{"text": "Collapse"}]}]
-    await send(sources, "mllp", adt(1, PENICILLIN))
-    await correct(sources, "AllergyIntolerance", {"reaction": reaction}, RESTRICTED)
+async def preview(sources, message, kind):
+    """Queue a message, and return the only resource of a type as readers see it while it waits."""
     async with import_lease(sources.database, sources.account()):
-        await sources.mllp(adt(2, "AL1|1|DA|7980^Penicillin G^RXNORM|||20200101"))
+        await sources.mllp(message)
         queued = await Previews(sources.session, sources.journal).of(sources.account())
-    (payload,) = (
-        version.payload
-        for run in queued.runs
-        for version in run.versions
-        if version.payload.header.resource_type == "AllergyIntolerance"
-    )
-    assert (json.loads(payload.raw)["reaction"], GENERAL in payload.classes) == (reaction, False)
+    payloads = (version.payload for run in queued.runs for version in run.versions)
+    (payload,) = (payload for payload in payloads if payload.header.resource_type == kind)
+    return payload
+
+
+async def test_an_update_keeps_a_corrected_reaction_and_its_category_while_queued_and_afterwards(sources):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE}, RESTRICTED)
+    payload = await preview(sources, adt(2, WITH_ONSET), "AllergyIntolerance")
+    assert (json.loads(payload.raw)["reaction"], GENERAL in payload.classes) == (COLLAPSE, False)
     ((line, allergy),) = await sources.chart("AllergyIntolerance")
-    assert (allergy["reaction"], await sources.is_general(line)) == (reaction, False)
+    assert (allergy["reaction"], await sources.is_general(line)) == (COLLAPSE, False)
+
+
+async def test_a_queued_result_has_the_category_of_the_correction(sources):
+    await send(sources, "mllp", potassium(1, 4.1, numbers="|K1"))
+    await correct(sources, "Observation", {}, RESTRICTED)
+    assert GENERAL not in (await preview(sources, potassium(2, 4.5, "C", "|K1"), "Observation")).classes
+
+
+async def test_a_message_without_news_leaves_the_correction(sources):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE})
+    await send(sources, "mllp", adt(2, "AL1|1|DA|7980^Penicillin G^RXNORM"))
+    assert [allergy["id"] for _, allergy in await sources.chart("AllergyIntolerance")] == ["correction"]
+
+
+async def test_an_older_message_does_not_bring_back_a_corrected_death(sources):
+    await send(sources, "mllp", adt(2, death="20260309|Y"))
+    await correct(sources, "Patient", {"deceasedDateTime": None})
+    await send(sources, "mllp", adt(1, death="20260309|Y").replace("Gale^", "Gale-Marsh^"))
+    assert ["deceasedDateTime" in patient for _, patient in await sources.chart("Patient")] == [False]
+
+
+@pytest.mark.parametrize("is_imported", [True, False])
+async def test_a_repair_leaves_what_an_update_has_kept_of_a_correction(sources, is_imported):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE}, is_imported=is_imported)
+    await send(sources, "mllp", adt(2, WITH_ONSET))
+    await repair(sources)
+    assert [allergy["reaction"] for _, allergy in await sources.chart("AllergyIntolerance")] == [COLLAPSE]

@@ -21,6 +21,11 @@ class RecordCopy(NamedTuple):
     status: str = ""
 
 
+def replacement_key(record_id: bytes) -> bytes:
+    """Return the key under which a comparison gets the content of the record that has replaced this one."""
+    return b"replacement of " + record_id
+
+
 class NumberedRecord(NamedTuple):
     """A converted record's identifier as a search token, the start of its clinical time, and its sender's key."""
 
@@ -63,7 +68,8 @@ class DeduplicationResult:
         renaming: The number of Patients that were skipped, because a result or a document had another identity.
         completed: The new versions that keep content from their previous version, and therefore its categories.
         wanted: The records whose content the comparison needs. The caller must read them and compare again.
-        current_ids: The wanted or copied records that are their resource's newest version in the index.
+        current_ids: The wanted or copied records that are their resource's newest version in the index. The caller must
+            also read what has replaced them on the ledger (`revisions.read_contents`).
     """
 
     payloads: list[Payload] = field(default_factory=list)

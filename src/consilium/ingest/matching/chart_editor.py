@@ -11,7 +11,12 @@ from consilium.ingest.matching import moved_copies, resent_records, retimed_corr
 from consilium.ingest.matching.arrivals import (
     Arrival,
 )
-from consilium.ingest.matching.chart_changes import DeduplicationResult, RecordCopy, UnresolvedChange
+from consilium.ingest.matching.chart_changes import (
+    DeduplicationResult,
+    RecordCopy,
+    UnresolvedChange,
+    replacement_key,
+)
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
     RecordFingerprint,
@@ -153,6 +158,10 @@ class ChartEditor:
             self.changes.wanted.add(version.record)
             self._note_if_current(version.record)
         return self._contents.get(version.record)
+
+    def current_content(self, version: RecordFingerprint) -> bytes | None:
+        """Return a resource's newest version like `content`, or else what `records correct` has put in its place."""
+        return self._contents.get(replacement_key(version.record), self.content(version))
 
     def _note_if_current(self, record_id: bytes) -> None:
         if (newest := last_record(self._index.find(record_id))) and newest.record == record_id:

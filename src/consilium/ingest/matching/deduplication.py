@@ -374,13 +374,8 @@ class RecordDeduplicator:
             elif (late_death := self._with_late_death(arrival, versions)) is not None:
                 arrival, is_newer = late_death, True
             fingerprint = arrival.new
-        is_same = fingerprint.content == newest_version.content or (
-            bool(fingerprint.essence)
-            and fingerprint.essence == newest_version.essence
-            and fingerprint.name != newest_version.name
-        )
         self._editor.batch_resources.add(id(versions))
-        if is_same and not newest_version.withdrawal:
+        if _is_same(fingerprint, newest_version) and not newest_version.withdrawal:
             if fingerprint.key or fingerprint.updated_ms > newest_version.updated_ms:
                 self._editor.observe(
                     _restated(newest_version, fingerprint)
@@ -665,12 +660,19 @@ class RecordDeduplicator:
         is_obsolete = previous.stage is Stage.PRELIMINARY or (
             not previous.key and previous.source == new.source
         )
-        if (
-            not elements
-            or is_obsolete
-            or is_retracted(new)
-            or (old := self._editor.content(previous)) is None
-        ):
+        if not elements or is_obsolete or is_retracted(new):
+            return arrival
+        old, current = self._editor.content(previous), self._editor.current_content(previous)
+        completed = self._completed_from(arrival, old, elements, previous)
+        # A message that only repeats what its sender said before must not undo a manual correction.
+        if current is old or _is_same(completed.new, previous):
+            return completed
+        return self._completed_from(arrival, current, elements, previous)
+
+    def _completed_from(
+        self, arrival: Arrival, old: bytes | None, elements: Sequence[str], previous: RecordFingerprint
+    ) -> Arrival:
+        if old is None:
             return arrival
         if statements.statement_of(arrival.resource).conflicts_with(statements.statement_of(parse(old))):
             return arrival
@@ -681,12 +683,14 @@ class RecordDeduplicator:
         """Return the current Patient with the death that an older message reports, unless a version has settled it."""
         resource, newest = arrival.resource, versions[-1]
         has_died = is_deceased(resource)
-        if not has_died or (current := self._editor.content(newest)) is None:
+        if not has_died or (current := self._editor.current_content(newest)) is None:
             return None
         stored_resources = [
             self._editor.resource(version) for version in versions[-COMPARED_MAX:] if version.content
         ]
-        if any(partial_updates.has_element(stored or {}, DEATH) for stored in stored_resources):
+        if any(
+            partial_updates.has_element(stored or {}, DEATH) for stored in (*stored_resources, parse(current))
+        ):
             return None
         raw = partial_updates.completed(current, arrival.payload.raw, [DEATH])
         times = arrival.new._replace(
@@ -734,3 +738,8 @@ def _restated(known_version: RecordFingerprint, repeated_version: RecordFingerpr
 
 def _condition_error(reason: str) -> Refused:
     return Refused("bundle.condition_failed", reason)
+
+
+def _is_same(new: RecordFingerprint, stored: RecordFingerprint) -> bool:
+    is_same_statement = bool(new.essence) and new.essence == stored.essence and new.name != stored.name
+    return is_same_statement or new.content == stored.content

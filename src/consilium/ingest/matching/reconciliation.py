@@ -16,7 +16,6 @@ from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.events import events_of, wait_until_visible
 from consilium.client.operations.charts.moving import open_own
 from consilium.client.operations.network.history import RecordLine, in_parts, records_of
-from consilium.client.operations.records import corrections
 from consilium.client.rpc import BEFORE_ALL, Cursor
 from consilium.client.session import Session
 from consilium.contracts.records import records
@@ -100,28 +99,6 @@ async def read_own_record(
         )
     except ValueError, RecursionError:
         return OwnRecord(header, {})
-
-
-async def read_corrected(
-    session: Session, record_id: bytes, *, is_current: bool, skips_missing: bool = False
-) -> tuple[bytes, OwnRecord | None]:
-    """Return the id and the content on which a record's next version builds. Raises as `read_own_record`.
-
-    The journal does not learn of `records correct`, so a record that `is_current` there may have been replaced. Its
-    correction then takes its place, if it has the same type.
-    """
-    record = await read_own_record(session, record_id, skips_missing=skips_missing)
-    (newest_id,) = await corrections.newest(session, [record_id]) if is_current else (record_id,)
-    if newest_id == record_id:
-        return record_id, record
-    correction = await read_own_record(session, newest_id, skips_missing=skips_missing)
-    if (
-        record
-        and correction
-        and record.resource.get("resourceType") != correction.resource.get("resourceType")
-    ):
-        return record_id, record
-    return newest_id, correction
 
 
 async def read_versions(

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from consilium.client.certified_state import judge_all
 from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.network.history import in_parts
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL, SENSITIVE
@@ -26,14 +27,13 @@ from consilium.ingest.classification.classifier import Author
 from consilium.ingest.driver import are_independent, are_plain
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.matching import care_events
-from consilium.ingest.matching.chart_changes import DeduplicationResult
+from consilium.ingest.matching.chart_changes import DeduplicationResult, replacement_key
 from consilium.ingest.matching.deduplication import RecordDeduplicator
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.moved_records import drop_returning
 from consilium.ingest.matching.order_status import with_status
-from consilium.ingest.matching.reconciliation import read_corrected
 from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.matching.related_records import RelatedRecords, have_senders_keys, keys_of
 from consilium.ingest.payloads import FHIR_JSON, Prepared
@@ -41,6 +41,7 @@ from consilium.ingest.queue.contents import Item
 from consilium.ingest.queue.inbox import Inbox
 from consilium.ingest.queue.pending_parts import PendingPart
 from consilium.ingest.queue.recorder import bundle_of, deletions_of, split_into_runs
+from consilium.ingest.revisions import current_version, read_contents
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.sender_addresses import DELETED, base_in
 from consilium.ingest.withdrawn_versions import withdrawn
@@ -115,8 +116,6 @@ class ChartPreview:
         self._index = RecordIndex()
         self._targets: dict[str, dict[bytes, Target]] = {}
         self._contents: dict[bytes, bytes | None] = {}
-        self._read_ids: dict[bytes, bytes] = {}
-        """The record from which each content was read. It is another one after `records correct`."""
         self._classes: dict[bytes, tuple[int, ...]] = {}
         self._duplicate_ids: dict[bytes, bytes] = {}
 
@@ -168,13 +167,15 @@ class ChartPreview:
         try:
             while wanted_ids := self._wanted(changes := await asyncio.to_thread(compare)):
                 for record_id in wanted_ids:
-                    self._read_ids[record_id], own_record = await read_corrected(
+                    own_records = await read_contents(
                         self._session,
+                        self._patient,
                         record_id,
                         is_current=record_id in changes.current_ids,
                         skips_missing=True,
                     )
-                    self._contents[record_id] = own_record.raw if own_record and own_record.resource else None
+                    for key, own_record in own_records.items():
+                        self._contents[key] = own_record.raw if own_record and own_record.resource else None
         except Refused as refusal:
             if refusal.code != "bundle.condition_failed":
                 raise
@@ -247,31 +248,36 @@ class ChartPreview:
                 if fingerprint.withdrawal
                 else self._fingerprinter.rewritten(fingerprint, header, raw)
             )
-        earlier_ids = {
-            new_id: self._read_ids.get(old_id, old_id) for new_id, old_id in changes.corrected.items()
+        recorded_ids = list(set(changes.corrected.values()).difference(self._classes))
+        versions = await in_parts(recorded_ids, partial(current_version, self._session, self._patient))
+        current_ids = {
+            record_id: version.identifier if version else record_id
+            for record_id, version in zip(recorded_ids, versions, strict=True)
         }
-        recorded_ids = list(set(earlier_ids.values()).difference(self._classes))
-        rules = [partial(_protection_of, record_id) for record_id in recorded_ids]
+        rules = [partial(_protection_of, record_id) for record_id in current_ids.values()]
         protections = dict(zip(recorded_ids, await judge_all(self._session.rpc.states, rules), strict=True))
         changes.drop(
-            {new_id for new_id, old_id in earlier_ids.items() if protections.get(old_id) == "erased"}
+            {new_id for new_id, old_id in changes.corrected.items() if protections.get(old_id) == "erased"}
         )
         for position, (payload, fingerprint) in enumerate(
             zip(changes.payloads, changes.fingerprints, strict=True)
         ):
-            earlier_id = earlier_ids.get(fingerprint.record, b"")
+            earlier_id = changes.corrected.get(fingerprint.record, b"")
             inherited = self._classes.get(earlier_id, ())
             if protections.get(earlier_id) == "sensitive":
                 inherited = await asyncio.to_thread(
-                    self._recorded_classes, f"{fingerprint.kind}/{earlier_id.hex()}"
+                    self._recorded_classes, f"{fingerprint.kind}/{current_ids[earlier_id].hex()}"
                 )
             classes = tuple(sorted({*payload.classes, *inherited} - {GENERAL})) or (GENERAL,)
             changes.payloads[position] = replace(payload, classes=classes, record=fingerprint.record)
             self._classes[fingerprint.record] = classes
 
+    def _current_content(self, record_id: bytes) -> bytes | None:
+        return self._contents.get(replacement_key(record_id), self._contents.get(record_id, b""))
+
     def _further_versions(self, changes: DeduplicationResult) -> Iterator[tuple[RecordFingerprint, bytes]]:
         for copy in changes.copies:
-            if (origin := self._contents[copy.origin]) is not None:
+            if (origin := self._current_content(copy.origin)) is not None:
                 raw = with_status(origin, copy.new.kind, copy.status) if copy.status else origin
                 if raw != origin or not copy.status:
                     yield copy.new, raw
@@ -320,7 +326,7 @@ class ChartPreview:
 
     def _may_be_noted(self, version: care_events.Version) -> bool:
         """Return False if a version may lack what it would keep from an unread one, unless it says if she has died."""
-        is_whole = all(self._contents.get(earlier.record, b"") is not None for earlier in version.earlier)
+        is_whole = all(self._current_content(earlier.record) is not None for earlier in version.earlier)
         return is_whole or version.reports_death or version.denies_death
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
+from itertools import dropwhile
 
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.network.history import records_of
@@ -17,7 +19,7 @@ from consilium.ingest.matching.fingerprints import (
 from consilium.ingest.matching.reconciliation import (
     read_versions,
 )
-from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ingest.matching.record_index import RecordIndex, Versions
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.readers.input_files import read_chart
 from consilium.ingest.repair.documents import may_be_portal_note, missing_elements
@@ -74,11 +76,13 @@ async def plan_repair(
         await asyncio.to_thread(replay.add, prepared.payloads, bundle.entries, original.source)
         plan.originals += 1
     sources = {source for source, _ in replay.converted_types}
+    later_ids = {line.record: line.later for line in lines if line.later}
     converted = [
         version
         for versions in index.resources
         # A later message may have kept details from an original that the replay lacks.
         if unusable_sources.isdisjoint(version.source for version in versions)
+        and not _has_manual_correction(versions, later_ids, index)
         for version in versions[-1:]
         if version.record in positions and (version.source in sources or may_be_portal_note(version))
     ]
@@ -96,6 +100,21 @@ async def plan_repair(
     for document in documents:
         await asyncio.to_thread(planner.complete_document, plan, *document)
     return plan
+
+
+def _has_manual_correction(versions: Versions, later_ids: Mapping[bytes, bytes], index: RecordIndex) -> bool:
+    """Return whether something other than a message has replaced a version, so that later ones may have its details."""
+    if versions and versions[-1].source:
+        after_first_message = dropwhile(lambda version: not version.source, versions)
+        if any(
+            version.content and not (version.source or version.withdrawal) for version in after_first_message
+        ):
+            return True
+    replacements = (
+        index.find(later_ids[version.record]) for version in versions if version.record in later_ids
+    )
+    # A withdrawn placeholder ends a history that has reached the limit of versions.
+    return any(other is not versions and not (other and other[0].withdrawal) for other in replacements)
 
 
 def _terminated(raw: bytes) -> bytes:
