@@ -41,6 +41,7 @@ from consilium.ingest.matching.chart_changes import (
     UnresolvedChange,
     replacement_key,
 )
+from consilium.ingest.matching.corrected_details import report_replaced_records
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
     RecordFingerprint,
@@ -123,6 +124,10 @@ class RevisionResolver:
             if withdrawal.record in erased_ids
         ]
         changes.erased += changes.drop(erased_ids)
+        report_replaced_records(
+            changes,
+            {record_id: predecessor.identifier for record_id, predecessor in predecessors_by_id.items()},
+        )
         changes.corrected = {
             record_id: predecessor.identifier for record_id, predecessor in predecessors_by_id.items()
         }
@@ -431,7 +436,8 @@ async def read_contents(
     own_records = {record_id: (record := await read(record_id))}
     current = await current_version(session, patient, record_id) if is_current else None
     if current is not None and current.identifier != record_id:
-        replacement = await read(current.identifier)
+        if (replacement := await read(current.identifier)) is None and not skips_missing:
+            return own_records  # The replacement is lost for ever.
         if len({version.resource.get("resourceType") for version in (record, replacement) if version}) <= 1:
             own_records[replacement_key(record_id)] = replacement
     return own_records

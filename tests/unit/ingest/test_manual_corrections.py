@@ -5,17 +5,22 @@ import json
 import pytest
 
 from consilium.appkit import deaths
+from consilium.client.operations.charts import moving
 from consilium.client.operations.records import corrections
 from consilium.client.operations.records.records import Payload, import_records
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
+from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.shared.queued.previews import Previews
 from consilium.gateway.shared.state.corrected_deaths import corrected_deaths_job
+from consilium.ingest.matching.corrected_details import RECORD_REPLACED
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.queue.import_leases import import_lease
+from consilium.ingest.review.store import ReviewQueue
 from tests.unit.ingest.correction_cases import PENICILLIN, adt, potassium
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.repair_fixtures import repair
 from tests.unit.ingest.sources import Sources, hl7
+from tests.unit.ingest.test_missing_envelopes import without
 
 pytestmark = pytest.mark.extended
 
@@ -117,3 +122,51 @@ async def test_a_repair_leaves_what_an_update_has_kept_of_a_correction(sources, 
     await send(sources, "mllp", adt(2, WITH_ONSET))
     await repair(sources)
     assert [allergy["reaction"] for _, allergy in await sources.chart("AllergyIntolerance")] == [COLLAPSE]
+
+
+def notice_count(sources):
+    return sum(RECORD_REPLACED in repr(item) for item in ReviewQueue(sources.database).page())
+
+
+async def test_a_reviewer_learns_that_an_update_has_replaced_a_corrected_allergen(sources):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    amoxicillin = {"coding": [{"system": "http://www.nlm.nih.gov/research/umls/rxnorm", "code": "723"}]}
+    await correct(sources, "AllergyIntolerance", {"code": amoxicillin, "reaction": COLLAPSE})
+    for hour, onset in enumerate(["2020", "2021"], start=2):
+        await send(sources, "mllp", adt(hour, WITH_ONSET.replace("2020", onset)))
+        ((_, allergy),) = await sources.chart("AllergyIntolerance")
+        assert (allergy["reaction"], notice_count(sources)) == (COLLAPSE, 1)
+
+
+async def test_an_update_builds_on_the_senders_version_if_the_correction_is_lost(sources):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE})
+    ((line, _),) = await sources.chart("AllergyIntolerance")
+    async with without(sources, [line.record], is_lost=True):
+        await send(sources, "mllp", adt(2, WITH_ONSET))
+    ((_, allergy),) = await sources.chart("AllergyIntolerance")
+    assert allergy["reaction"][0]["manifestation"] == [{"text": "Anaphylaxis"}]
+
+
+@pytest.mark.parametrize("is_corrected", [True, False])
+async def test_an_update_keeps_a_moved_reaction_and_only_a_correction_prevents_a_repair(
+    sources, is_corrected
+):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    if is_corrected:
+        await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE})
+    ((line, moved_allergy),) = await sources.chart("AllergyIntolerance")
+    wallets = ManagedWallets(sources.database)
+    wallet = wallets.open(wallets.of_account(sources.account()), str)
+    await moving.move(sources.session, line.record, [RESTRICTED], wallet=wallet)
+    await sources.drain()
+    await send(sources, "mllp", adt(2, WITH_ONSET))
+    (allergy,) = await current_allergies(sources)
+    assert (allergy["reaction"], "onsetDateTime" in allergy) == (moved_allergy["reaction"], True)
+    assert notice_count(sources) == is_corrected
+
+
+async def current_allergies(sources):
+    lines = [line for line in await sources.lines() if line.later is None and not line.erased]
+    records = [await read_own_record(sources.session, line.record) for line in lines]
+    return [record.resource for record in records if record.resource["resourceType"] == "AllergyIntolerance"]

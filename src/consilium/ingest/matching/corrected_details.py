@@ -1,8 +1,9 @@
-"""Tell reviewers when another system replaces a registration that reception has corrected."""
+"""Tell reviewers when another system replaces a registration or a record that staff have corrected."""
 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Mapping
 from typing import Final
 
 from consilium.ingest.matching.chart_changes import DeduplicationResult, UnresolvedChange
@@ -13,6 +14,10 @@ CORRECTIONS_BASE: Final = sender_base(hashlib.sha256(b"corrected details").diges
 CORRECTION_REPLACED: Final = (
     "The sender has replaced a registration that reception had corrected. Check the patient's details. If the old "
     "ones have returned, correct them in the sender's system."
+)
+RECORD_REPLACED: Final = (
+    "The sender has replaced a record that somebody else had changed. Compare the two versions. If a mistake has "
+    "returned, correct it in the sender's system."
 )
 
 
@@ -25,3 +30,12 @@ def report_replaced_corrections(changes: DeduplicationResult) -> None:
             if base_in(previous.reference) == CORRECTIONS_BASE:
                 label = f"Patient {previous.record.hex()}"
                 changes.unresolved.append(UnresolvedChange(previous.record, label, CORRECTION_REPLACED))
+
+
+def report_replaced_records(changes: DeduplicationResult, current_ids: Mapping[bytes, bytes]) -> None:
+    """Add a notice for each new version whose predecessor on the ledger, in `current_ids`, is not the sender's own."""
+    for new in changes.fingerprints:
+        if (current_id := current_ids.get(new.record)) and current_id != changes.corrected[new.record]:
+            changes.unresolved.append(
+                UnresolvedChange(current_id, f"{new.kind} {current_id.hex()}", RECORD_REPLACED)
+            )

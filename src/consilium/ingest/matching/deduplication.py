@@ -663,6 +663,11 @@ class RecordDeduplicator:
         if not elements or is_obsolete or is_retracted(new):
             return arrival
         old, current = self._editor.content(previous), self._editor.current_content(previous)
+        statement = statements.statement_of(arrival.resource)
+        if (stated := old or current) is None or statement.conflicts_with(
+            statements.statement_of(parse(stated))
+        ):
+            return arrival
         completed = self._completed_from(arrival, old, elements, previous)
         # A message that only repeats what its sender said before must not undo a manual correction.
         if current is old or _is_same(completed.new, previous):
@@ -673,8 +678,6 @@ class RecordDeduplicator:
         self, arrival: Arrival, old: bytes | None, elements: Sequence[str], previous: RecordFingerprint
     ) -> Arrival:
         if old is None:
-            return arrival
-        if statements.statement_of(arrival.resource).conflicts_with(statements.statement_of(parse(old))):
             return arrival
         raw = partial_updates.completed(arrival.payload.raw, old, elements)
         return arrival if raw is arrival.payload.raw else self._combined(arrival, raw, previous)

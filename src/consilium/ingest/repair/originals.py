@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from itertools import dropwhile
+from itertools import dropwhile, pairwise
 
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.network.history import records_of
@@ -105,9 +105,10 @@ async def plan_repair(
 def _has_manual_correction(versions: Versions, later_ids: Mapping[bytes, bytes], index: RecordIndex) -> bool:
     """Return whether something other than a message has replaced a version, so that later ones may have its details."""
     if versions and versions[-1].source:
-        after_first_message = dropwhile(lambda version: not version.source, versions)
+        # A move or a reclassification also adds a version without a message, but with the same content.
+        pairs = pairwise(dropwhile(lambda version: not version.source, versions))
         if any(
-            version.content and not (version.source or version.withdrawal) for version in after_first_message
+            new.content not in (b"", old.content) and not (new.source or new.withdrawal) for old, new in pairs
         ):
             return True
     replacements = (
