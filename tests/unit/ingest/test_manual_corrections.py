@@ -22,8 +22,6 @@ from tests.unit.ingest.repair_fixtures import repair
 from tests.unit.ingest.sources import Sources, hl7
 from tests.unit.ingest.test_missing_envelopes import without
 
-pytestmark = pytest.mark.extended
-
 COLLAPSE = [{"manifestation": [{"text": "Collapse"}]}]
 WITH_ONSET = "AL1|1|DA|7980^Penicillin G^RXNORM|||20200101"
 
@@ -125,7 +123,7 @@ async def test_a_repair_leaves_what_an_update_has_kept_of_a_correction(sources, 
 
 
 def notice_count(sources):
-    return sum(RECORD_REPLACED in repr(item) for item in ReviewQueue(sources.database).page())
+    return sum(item.description.message == RECORD_REPLACED for item in ReviewQueue(sources.database).page())
 
 
 async def test_a_reviewer_learns_that_an_update_has_replaced_a_corrected_allergen(sources):
@@ -163,7 +161,7 @@ async def test_an_update_keeps_a_moved_reaction_and_only_a_correction_prevents_a
     await send(sources, "mllp", adt(2, WITH_ONSET))
     (allergy,) = await current_allergies(sources)
     assert (allergy["reaction"], "onsetDateTime" in allergy) == (moved_allergy["reaction"], True)
-    assert notice_count(sources) == is_corrected
+    assert notice_count(sources) == (await repair(sources, apply=False)).protected == is_corrected
 
 
 async def current_allergies(sources):
