@@ -18,9 +18,8 @@ from consilium.ingest.queue.import_leases import import_lease
 from consilium.ingest.review.store import ReviewQueue
 from tests.unit.ingest.correction_cases import PENICILLIN, adt, potassium
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
-from tests.unit.ingest.repair_fixtures import repair
+from tests.unit.ingest.repair_fixtures import repair, send, without
 from tests.unit.ingest.sources import Sources, hl7
-from tests.unit.ingest.test_missing_envelopes import without
 
 COLLAPSE = [{"manifestation": [{"text": "Collapse"}]}]
 WITH_ONSET = "AL1|1|DA|7980^Penicillin G^RXNORM|||20200101"
@@ -30,11 +29,6 @@ WITH_ONSET = "AL1|1|DA|7980^Penicillin G^RXNORM|||20200101"
 async def sources(opened):
     async with opened() as hospital:
         yield Sources(hospital)
-
-
-async def send(sources, route, message):
-    await getattr(sources, route)(message)
-    await sources.drain()
 
 
 async def correct(sources, kind, elements, category=GENERAL, *, is_imported=True):

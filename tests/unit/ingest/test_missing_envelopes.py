@@ -1,13 +1,11 @@
 """After a restore, nothing changes a chart on the strength of a record that the node has yet to fetch."""
 
-import asyncio
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import nullcontext
 from unittest.mock import AsyncMock, MagicMock, Mock, patch
 
 import pytest
 
 from consilium.cli.sharing import index_command
-from consilium.client.rpc.durability import ANCHORED, RecordDurability
 from consilium.contracts.records import records
 from consilium.database import recorded_deaths
 from consilium.database.exchange import registrations
@@ -31,6 +29,7 @@ from tests.unit.ingest.repair_fixtures import (
     reclassify,
     repair,
     send,
+    without,
 )
 from tests.unit.ingest.sources import NORA, Sources, export, observation, person
 
@@ -55,29 +54,6 @@ def notices_of(sources):
 def counts_as_dead(sources):
     with sources.database.read() as transaction:
         return bool(recorded_deaths.among(transaction, [sources.account()]))
-
-
-@asynccontextmanager
-async def without(sources, record_ids, *, is_lost=False, code="vault.unknown"):
-    """Remove some envelopes from the node. Yield an event that is set once somebody has asked who has them."""
-    session, has_asked = sources.session, asyncio.Event()
-    digests = {record.envelope for record in await session.states(records.RECORDS, record_ids)}
-    get_envelope = session.rpc.get_envelope
-
-    async def remaining_envelope(digest):
-        if digest in digests:
-            raise Refused(code)
-        return await get_envelope(digest)
-
-    async def durability_of(rpc, missing_ids):
-        has_asked.set()
-        return [RecordDurability(record_id, ANCHORED, 0, 2, is_lost) for record_id in missing_ids]
-
-    with (
-        patch.object(session.rpc, "get_envelope", remaining_envelope),
-        patch.object(catching_up, "durability_of", durability_of),
-    ):
-        yield has_asked
 
 
 async def record_ids(sources, kind):

@@ -16,7 +16,7 @@ CORRECTION_REPLACED: Final = (
     "ones have returned, correct them in the sender's system."
 )
 RECORD_REPLACED: Final = (
-    "The sender has replaced a record that somebody else had changed. Compare the two versions. If a mistake has "
+    "The sender has replaced a record that staff had corrected. Compare the two versions. If a mistake has "
     "returned, correct it in the sender's system."
 )
 
