@@ -89,6 +89,12 @@ class Visitor:
         origin = "/".join(message.location["url"].split("/")[:3])
         if message.text.startswith("Failed to load resource") and origin in STOPPED_ENDPOINTS:
             return
+        # A page outlives its test's cluster, and then reconnects. The cluster itself reports a node that dies earlier.
+        is_own_node = message.text.startswith(
+            f"WebSocket connection to 'ws{origin.removeprefix('http')}/rpc'"
+        )
+        if is_own_node and message.text.endswith("ERR_CONNECTION_REFUSED"):
+            return
         if self.is_locked and "status of 401" in message.text:
             return
         if message.type in ("error", "warning"):
