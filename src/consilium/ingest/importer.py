@@ -34,6 +34,7 @@ from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, extended_table, network_table
 from consilium.ingest.consent.choices import is_denial, review_reason
 from consilium.ingest.driver import ImportDriver
+from consilium.ingest.matching.corrected_details import CORRECTION_REPLACED, RECORD_REPLACED
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.reconciliation import chart_fingerprints, own_lines, read_own_record
 from consilium.ingest.matching.registrations import source_of
@@ -213,7 +214,11 @@ async def import_bundle(
         skipped=changes.duplicates + changes.older + changes.erased,
         corrected=linked_count,
         unapplied=(
-            *(f"{change.label}: no earlier record was changed" for change in changes.unresolved),
+            *(
+                f"{change.label}: no earlier record was changed"
+                for change in changes.unresolved
+                if change.reason not in (CORRECTION_REPLACED, RECORD_REPLACED)
+            ),
             *await asyncio.to_thread(_unapplied_choices, parsed_bundle),
             *(
                 f"{content.location}: {content.reason}"

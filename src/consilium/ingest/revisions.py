@@ -69,6 +69,8 @@ class _Predecessor(NamedTuple):
     record: records.Record
     is_general: bool
     number: int
+    is_correction: bool = False
+    """Whether a correction, and not only a move, leads to it from the record that the caller has named."""
 
 
 class RevisionResolver:
@@ -126,7 +128,7 @@ class RevisionResolver:
         changes.erased += changes.drop(erased_ids)
         report_replaced_records(
             changes,
-            {record_id: predecessor.identifier for record_id, predecessor in predecessors_by_id.items()},
+            {new_id: old.identifier for new_id, old in predecessors_by_id.items() if old.is_correction},
         )
         changes.corrected = {
             record_id: predecessor.identifier for record_id, predecessor in predecessors_by_id.items()
@@ -419,10 +421,11 @@ def _categories(predecessor: _Predecessor, class_map: ClassMap | None) -> tuple[
 
 async def current_version(session: Session, patient: bytes, record_id: bytes) -> _Predecessor | None:
     """Return a record's current version, after corrections and moves within the chart, or None if it is erased."""
-    state = CertifiedState(session.rpc)
+    state, is_correction = CertifiedState(session.rpc), False
     while isinstance(outcome := await state.judge(partial(_newest_version, patient, record_id)), bytes):
+        is_correction |= outcome != record_id
         record_id, _ = moving.made_of(session.wallet, outcome)
-    return outcome
+    return outcome and outcome._replace(is_correction=is_correction or outcome.identifier != record_id)
 
 
 async def read_contents(

@@ -19,8 +19,9 @@ from consilium.ingest.review.store import ReviewQueue
 from tests.unit.ingest.correction_cases import PENICILLIN, adt, potassium
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.repair_fixtures import repair, send, without
-from tests.unit.ingest.sources import Sources, hl7
+from tests.unit.ingest.sources import NORA, Sources, export, hl7
 
+AMOXICILLIN = {"coding": [{"system": "http://www.nlm.nih.gov/research/umls/rxnorm", "code": "723"}]}
 COLLAPSE = [{"manifestation": [{"text": "Collapse"}]}]
 WITH_ONSET = "AL1|1|DA|7980^Penicillin G^RXNORM|||20200101"
 
@@ -122,8 +123,7 @@ def notice_count(sources):
 
 async def test_a_reviewer_learns_that_an_update_has_replaced_a_corrected_allergen(sources):
     await send(sources, "mllp", adt(1, PENICILLIN))
-    amoxicillin = {"coding": [{"system": "http://www.nlm.nih.gov/research/umls/rxnorm", "code": "723"}]}
-    await correct(sources, "AllergyIntolerance", {"code": amoxicillin, "reaction": COLLAPSE})
+    await correct(sources, "AllergyIntolerance", {"code": AMOXICILLIN, "reaction": COLLAPSE})
     for hour, onset in enumerate(["2020", "2021"], start=2):
         await send(sources, "mllp", adt(hour, WITH_ONSET.replace("2020", onset)))
         ((_, allergy),) = await sources.chart("AllergyIntolerance")
@@ -140,11 +140,30 @@ async def test_an_update_builds_on_the_senders_version_if_the_correction_is_lost
     assert allergy["reaction"][0]["manifestation"] == [{"text": "Anaphylaxis"}]
 
 
-@pytest.mark.parametrize("is_corrected", [True, False])
+async def test_the_sdk_reports_an_update_that_replaces_a_correction_as_applied(sources):
+    await send(sources, "file", export(NORA))
+    await correct(sources, "Patient", {"gender": "other"})
+    result = await sources.sdk(export(NORA | {"active": True}), node=sources.hospital.folder)
+    assert (result.corrected, result.unapplied, notice_count(sources)) == (1, (), 1)
+
+
+async def test_an_update_that_adopts_a_corrected_allergen_keeps_its_reaction(sources):
+    await send(sources, "mllp", adt(1, "IAM|1|DA|7980^Penicillin G^RXNORM|||A|17", event="A60"))
+    await correct(sources, "AllergyIntolerance", {"code": AMOXICILLIN, "reaction": COLLAPSE})
+    await send(sources, "mllp", adt(2, "IAM|1|DA|723^Amoxicillin^RXNORM|||U|17", event="A60"))
+    ((_, allergy),) = await sources.chart("AllergyIntolerance")
+    assert (allergy["id"] != "correction", allergy["reaction"]) == (True, COLLAPSE)
+
+
+@pytest.mark.parametrize(
+    ("routes", "is_corrected"),
+    [(["mllp"], True), (["mllp"], False), (["file"], False), (["file", "mllp"], False)],
+)
 async def test_an_update_keeps_a_moved_reaction_and_only_a_correction_prevents_a_repair(
-    sources, is_corrected
+    sources, routes, is_corrected
 ):
-    await send(sources, "mllp", adt(1, PENICILLIN))
+    await send(sources, routes[0], adt(0))
+    await send(sources, routes[-1], adt(1, PENICILLIN))
     if is_corrected:
         await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE})
     ((line, moved_allergy),) = await sources.chart("AllergyIntolerance")

@@ -32,10 +32,9 @@ def report_replaced_corrections(changes: DeduplicationResult) -> None:
                 changes.unresolved.append(UnresolvedChange(previous.record, label, CORRECTION_REPLACED))
 
 
-def report_replaced_records(changes: DeduplicationResult, current_ids: Mapping[bytes, bytes]) -> None:
-    """Add a notice for each new version whose predecessor on the ledger, in `current_ids`, is not the sender's own."""
+def report_replaced_records(changes: DeduplicationResult, correction_ids: Mapping[bytes, bytes]) -> None:
+    """Add a notice for each new version that replaces a manual correction. The mapping has the new ids as keys."""
     for new in changes.fingerprints:
-        if (current_id := current_ids.get(new.record)) and current_id != changes.corrected[new.record]:
-            changes.unresolved.append(
-                UnresolvedChange(current_id, f"{new.kind} {current_id.hex()}", RECORD_REPLACED)
-            )
+        if correction_id := correction_ids.get(new.record):
+            label = f"{new.kind} {correction_id.hex()}"
+            changes.unresolved.append(UnresolvedChange(correction_id, label, RECORD_REPLACED))

@@ -664,11 +664,14 @@ class RecordDeduplicator:
             return arrival
         old, current = self._editor.content(previous), self._editor.current_content(previous)
         statement = statements.statement_of(arrival.resource)
-        if (stated := old or current) is None or statement.conflicts_with(
-            statements.statement_of(parse(stated))
-        ):
+        fitting = [
+            raw
+            for raw in ([old] if current is old else [old, current])
+            if raw and not statement.conflicts_with(statements.statement_of(parse(raw)))
+        ]
+        if not fitting:
             return arrival
-        completed = self._completed_from(arrival, old, elements, previous)
+        completed = self._completed_from(arrival, old if old in fitting else None, elements, previous)
         # A message that only repeats what its sender said before must not undo a manual correction.
         if current is old or _is_same(completed.new, previous):
             return completed

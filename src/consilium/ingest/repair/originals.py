@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from itertools import dropwhile, pairwise
 
 from consilium.client.events import wait_until_visible
+from consilium.client.operations.charts import moving
 from consilium.client.operations.network.history import records_of
 from consilium.client.session import Session
 from consilium.ingest.intake_classifier import ImportClassifier
@@ -82,7 +83,7 @@ async def plan_repair(
         for versions in index.resources
         # A later message may have kept details from an original that the replay lacks.
         if unusable_sources.isdisjoint(version.source for version in versions)
-        and not _has_manual_correction(versions, later_ids, index)
+        and not _has_manual_correction(session, versions, later_ids, index)
         for version in versions[-1:]
         if version.record in positions and (version.source in sources or may_be_portal_note(version))
     ]
@@ -102,15 +103,16 @@ async def plan_repair(
     return plan
 
 
-def _has_manual_correction(versions: Versions, later_ids: Mapping[bytes, bytes], index: RecordIndex) -> bool:
+def _has_manual_correction(
+    session: Session, versions: Versions, later_ids: Mapping[bytes, bytes], index: RecordIndex
+) -> bool:
     """Return whether something other than a message has replaced a version, so that later ones may have its details."""
     if versions and versions[-1].source:
-        # A move or a reclassification also adds a version without a message, but with the same content.
-        pairs = pairwise(dropwhile(lambda version: not version.source, versions))
-        if any(
-            new.content not in (b"", old.content) and not (new.source or new.withdrawal) for old, new in pairs
-        ):
-            return True
+        for old, new in pairwise(dropwhile(lambda version: not version.source, versions)):
+            if new.source or new.withdrawal or new.content in (b"", old.content):
+                continue
+            if new.record != moving.made_of(session.wallet, old.record)[0]:
+                return True
     replacements = (
         index.find(later_ids[version.record]) for version in versions if version.record in later_ids
     )
