@@ -34,6 +34,7 @@ from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, extended_table, network_table
 from consilium.ingest.consent.choices import is_denial, review_reason
 from consilium.ingest.driver import ImportDriver
+from consilium.ingest.matching.chart_changes import UnresolvedChange
 from consilium.ingest.matching.corrected_details import CORRECTION_REPLACED, RECORD_REPLACED
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.reconciliation import chart_fingerprints, own_lines, read_own_record
@@ -214,11 +215,7 @@ async def import_bundle(
         skipped=changes.duplicates + changes.older + changes.erased,
         corrected=linked_count,
         unapplied=(
-            *(
-                f"{change.label}: no earlier record was changed"
-                for change in changes.unresolved
-                if change.reason not in (CORRECTION_REPLACED, RECORD_REPLACED)
-            ),
+            *_unapplied_changes(changes.unresolved),
             *await asyncio.to_thread(_unapplied_choices, parsed_bundle),
             *(
                 f"{content.location}: {content.reason}"
@@ -233,6 +230,15 @@ async def import_bundle(
 async def _has_sensitive_records(session: Session, patient: bytes) -> bool:
     general_id, _, _ = await records.general_compartment(session, patient)
     return any(line.compartment != general_id for line in await own_lines(session, patient))
+
+
+def _unapplied_changes(notices: Sequence[UnresolvedChange]) -> list[str]:
+    """Describe the changes that found no record. An update that has replaced a correction was applied."""
+    return [
+        f"{notice.label}: no earlier record was changed"
+        for notice in notices
+        if notice.reason not in (CORRECTION_REPLACED, RECORD_REPLACED)
+    ]
 
 
 def _unapplied_choices(bundle: Bundle) -> list[str]:
