@@ -21,6 +21,7 @@ from playwright.async_api import (
     expect,
 )
 
+from consilium.client.rpc.local_client import LocalClient
 from consilium.client.wallet import Cost, Wallet
 from scripts.tooling.distribution.portal_build import WEB
 
@@ -89,17 +90,21 @@ class Visitor:
         origin = "/".join(message.location["url"].split("/")[:3])
         if message.text.startswith("Failed to load resource") and origin in STOPPED_ENDPOINTS:
             return
-        # A page outlives its test's cluster, and then reconnects. The cluster itself reports a node that dies earlier.
-        is_own_node = message.text.startswith(
+        is_reconnection = message.text.startswith(
             f"WebSocket connection to 'ws{origin.removeprefix('http')}/rpc'"
         )
-        if is_own_node and message.text.endswith("ERR_CONNECTION_REFUSED"):
+        if is_reconnection and self._has_cluster_ended():
             return
         if self.is_locked and "status of 401" in message.text:
             return
         if message.type in ("error", "warning"):
             logging.getLogger(__name__).warning("%s: %s", message.location["url"], message.text)
             self.complaints.append(message.text)
+
+    def _has_cluster_ended(self) -> bool:
+        """A page can outlive its test's cluster, which closes its clients before it stops its nodes."""
+        clients = self._cluster.clients if self._cluster is not None else []
+        return any(isinstance(client, LocalClient) and client._loopback is None for client in clients)
 
     async def somebody_else(self) -> Visitor:
         """At a phone of their own, which nobody has used before. What it complains of counts with the rest."""
