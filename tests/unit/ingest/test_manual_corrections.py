@@ -1,25 +1,32 @@
 """A later message builds on the version that `records correct` has made current."""
 
 import json
+import shutil
 
 import pytest
 
 from consilium.appkit import deaths
-from consilium.client.operations.charts import moving
+from consilium.client.operations.charts import erasure, moving
 from consilium.client.operations.records import corrections
 from consilium.client.operations.records.records import Payload, import_records
+from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
+from consilium.database import staff_merges
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.shared.queued.previews import Previews
 from consilium.gateway.shared.state.corrected_deaths import corrected_deaths_job
-from consilium.ingest.matching.corrected_details import RECORD_REPLACED
+from consilium.ingest.matching.corrected_details import CORRECTION_REPLACED, CORRECTIONS_BASE, RECORD_REPLACED
+from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.matching.reconciliation import read_own_record
+from consilium.ingest.queue.api import Change, IngestionBatch
 from consilium.ingest.queue.import_leases import import_lease
 from consilium.ingest.review.store import ReviewQueue
+from consilium.ingest.validation.conditions import Condition
 from tests.unit.ingest.correction_cases import PENICILLIN, adt, potassium
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
+from tests.unit.ingest.queue.recorder_fixtures import cut_off
 from tests.unit.ingest.repair_fixtures import repair, send, without
-from tests.unit.ingest.sources import NORA, Sources, export, hl7
+from tests.unit.ingest.sources import NORA, Sources, export, hl7, person
 
 AMOXICILLIN = {"coding": [{"system": "http://www.nlm.nih.gov/research/umls/rxnorm", "code": "723"}]}
 COLLAPSE = [{"manifestation": [{"text": "Collapse"}]}]
@@ -117,8 +124,8 @@ async def test_a_repair_leaves_what_an_update_has_kept_of_a_correction(sources, 
     assert [allergy["reaction"] for _, allergy in await sources.chart("AllergyIntolerance")] == [COLLAPSE]
 
 
-def notice_count(sources):
-    return sum(item.description.message == RECORD_REPLACED for item in ReviewQueue(sources.database).page())
+def notice_count(sources, message=RECORD_REPLACED):
+    return sum(item.description.message == message for item in ReviewQueue(sources.database).page())
 
 
 async def test_a_reviewer_learns_that_an_update_has_replaced_a_corrected_allergen(sources):
@@ -145,6 +152,34 @@ async def test_the_sdk_reports_an_update_that_replaces_a_correction_as_applied(s
     await correct(sources, "Patient", {"gender": "other"})
     result = await sources.sdk(export(NORA | {"active": True}), node=sources.hospital.folder)
     assert (result.corrected, result.unapplied, notice_count(sources)) == (1, (), 1)
+
+
+async def correct_at_reception(sources, elements):
+    """Queue a new version of the Patient as the patient registry does, and return the id of its record."""
+    ((line, _),), account = await sources.chart("Patient"), sources.account()
+    change = Change(
+        f"{CORRECTIONS_BASE}/Patient/{account.hex()}",
+        json.dumps(NORA | {"id": account.hex()} | elements).encode(),
+        condition=Condition(is_update=True, record=line.record),
+    )
+    choice = OperatorChoice(account, reason="Reception has checked the details.")
+    await sources.hospital.road.take(
+        IngestionBatch(bytes(32), "FHIR reception", (change,), sources.session, choice)
+    )
+    ((corrected_line, _),) = await sources.chart("Patient")
+    return corrected_line.record
+
+
+@pytest.mark.parametrize("has_node", [True, False])
+async def test_the_sdk_lists_a_replaced_correction_by_reception(sources, has_node):
+    await send(sources, "file", export(NORA))
+    correction_id = await correct_at_reception(sources, {"gender": "other"})
+    node = sources.hospital.folder if has_node else None
+    result = await sources.sdk(export(NORA | {"active": True}), node=node)
+    ((_, patient),) = await sources.chart("Patient")
+    assert (result.corrected, patient["gender"]) == (1, "female")
+    assert [entry.partition(":")[0] for entry in result.unapplied] == [f"Patient {correction_id.hex()}"]
+    assert notice_count(sources, CORRECTION_REPLACED) == has_node
 
 
 async def test_an_update_that_adopts_a_corrected_allergen_keeps_its_reaction(sources):
@@ -181,3 +216,70 @@ async def current_allergies(sources):
     lines = [line for line in await sources.lines() if line.later is None and not line.erased]
     records = [await read_own_record(sources.session, line.record) for line in lines]
     return [record.resource for record in records if record.resource["resourceType"] == "AllergyIntolerance"]
+
+
+async def test_an_update_keeps_a_correction_in_an_account_that_was_merged_into_another(sources):
+    duplicate = person("200", family="Marsh", born="1980-01-02")
+    await send(sources, "file", export(duplicate))
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE})
+    survivor, retired = sources.account(duplicate), sources.account()
+    decision = staff_merges.Decision("Ann", sources.session.clock_ms, "Both have the same passport.")
+    sources.database.prepare(staff_merges.SCHEMA)
+    with sources.database.write() as transaction:
+        staff_merges.merge_accounts(transaction, survivor, retired, decision)
+    await send(sources, "mllp", adt(2, WITH_ONSET))
+    ((_, allergy),) = await sources.chart("AllergyIntolerance")
+    assert (allergy["reaction"], allergy["onsetDateTime"]) == (COLLAPSE, "2020-01-01")
+    assert (await sources.chart("AllergyIntolerance", duplicate), notice_count(sources)) == ([], 1)
+
+
+async def test_an_update_and_a_repair_do_not_bring_back_an_erased_correction(sources):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE})
+    ((line, _),) = await sources.chart("AllergyIntolerance")
+    wallets, session = ManagedWallets(sources.database), sources.session
+    wallet = wallets.open(wallets.of_account(sources.account()), str)
+    patient = Session(session.rpc, session.genesis, wallet, clock_ms=lambda: session.clock_ms)
+    await erasure.request(patient, "objected", record_ids=[line.record])
+    await send(sources, "mllp", adt(2, WITH_ONSET))
+    await repair(sources)
+    assert (await sources.chart("AllergyIntolerance"), notice_count(sources)) == ([], 0)
+
+
+async def test_an_update_and_a_repair_keep_a_correction_that_is_newer_than_a_restored_backup(
+    opened, tmp_path
+):
+    async with opened() as hospital:
+        await send(Sources(hospital), "mllp", adt(1, PENICILLIN))
+    shutil.copytree(tmp_path / "database", tmp_path / "backup")
+    async with opened() as hospital:
+        await correct(Sources(hospital), "AllergyIntolerance", {"reaction": COLLAPSE})
+    shutil.rmtree(tmp_path / "database")
+    (tmp_path / "backup").rename(tmp_path / "database")
+    async with opened() as hospital:
+        sources = Sources(hospital)
+        await send(sources, "mllp", adt(2, WITH_ONSET))
+        await repair(sources)
+        ((_, allergy),) = await sources.chart("AllergyIntolerance")
+        assert (allergy["reaction"], allergy["onsetDateTime"]) == (COLLAPSE, "2020-01-01")
+
+
+@pytest.mark.parametrize("is_corrected", [True, False])
+async def test_an_interrupted_update_causes_a_notice_only_if_it_replaces_a_correction(
+    opened, monkeypatch, is_corrected
+):
+    async with opened() as hospital:
+        sources = Sources(hospital)
+        await send(sources, "mllp", adt(1, PENICILLIN))
+        if is_corrected:
+            await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE})
+        ((_, earlier_allergy),) = await sources.chart("AllergyIntolerance")
+    async with opened(records=False) as hospital:
+        await Sources(hospital).mllp(adt(2, WITH_ONSET))
+    await cut_off(opened, monkeypatch, "wait")
+    async with opened() as hospital:
+        sources = Sources(hospital)
+        ((_, allergy),) = await sources.chart("AllergyIntolerance")
+        assert (allergy["reaction"], allergy["onsetDateTime"]) == (earlier_allergy["reaction"], "2020-01-01")
+        assert notice_count(sources) == is_corrected
