@@ -9,9 +9,10 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 import msgspec
@@ -41,7 +42,7 @@ from consilium.ingest.matching.chart_changes import (
     UnresolvedChange,
     replacement_key,
 )
-from consilium.ingest.matching.corrected_details import report_replaced_records
+from consilium.ingest.matching.corrected_details import report_replaced_records, since_senders_version
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
     RecordFingerprint,
@@ -126,10 +127,7 @@ class RevisionResolver:
             if withdrawal.record in erased_ids
         ]
         changes.erased += changes.drop(erased_ids)
-        report_replaced_records(
-            changes,
-            {new_id: old.identifier for new_id, old in predecessors_by_id.items() if old.is_correction},
-        )
+        report_replaced_records(changes, self._replaced_corrections(changes, predecessors_by_id))
         changes.corrected = {
             record_id: predecessor.identifier for record_id, predecessor in predecessors_by_id.items()
         }
@@ -145,9 +143,10 @@ class RevisionResolver:
                     keeps_content=fingerprint.record in changes.completed,
                 )
         for copy in changes.copies:
-            await self._copy(
-                patient, copy, _categories(predecessors_by_id[copy.new.record], class_map), changes
-            )
+            predecessor = predecessors_by_id[copy.new.record]
+            if predecessor.is_correction:  # The copy keeps the correction, so it is no conversion.
+                copy = copy._replace(new=copy.new._replace(source=b""))
+            await self._copy(patient, copy, _categories(predecessor, class_map), changes)
         for withdrawal in changes.withdrawn:
             predecessor = predecessors_by_id[withdrawal.record]
             is_moved = withdrawal.withdrawal is Withdrawal.ERASED and is_address(withdrawal.reference)
@@ -268,6 +267,21 @@ class RevisionResolver:
             changes.corrected[placeholder_id] = changes.corrected.pop(fingerprint.record)
             changes.payloads.append(final_payload)
             changes.fingerprints.append(placeholder)
+
+    def _replaced_corrections(
+        self, changes: DeduplicationResult, predecessors_by_id: Mapping[bytes, _Predecessor]
+    ) -> dict[bytes, bytes]:
+        """Return the id of each manual correction that a new version replaces, by the id of that version."""
+        correction_ids = {}
+        for new in changes.fingerprints:
+            if (predecessor := predecessors_by_id.get(new.record)) is None:
+                continue
+            versions = since_senders_version(new, changes.history.get(new.record, ()))
+            if predecessor.is_correction or any(
+                is_manual_correction(self._session, *pair) for pair in pairwise(versions)
+            ):
+                correction_ids[new.record] = predecessor.identifier
+        return correction_ids
 
     async def _erase(self, patient: bytes, changes: DeduplicationResult, erase: Eraser | None) -> None:
         erroneous_ids = [
@@ -417,6 +431,13 @@ def categories_of(record: records.Record | RecordLine, class_map: ClassMap | Non
 
 def _categories(predecessor: _Predecessor, class_map: ClassMap | None) -> tuple[int, ...]:
     return (GENERAL,) if predecessor.is_general else categories_of(predecessor.record, class_map)
+
+
+def is_manual_correction(session: Session, old: RecordFingerprint, new: RecordFingerprint) -> bool:
+    """Return whether a version changes the one before it, and is neither a conversion, a withdrawal nor a move."""
+    if new.source or new.withdrawal or new.content in (b"", old.content):
+        return False
+    return new.record != moving.made_of(session.wallet, old.record)[0]
 
 
 async def current_version(session: Session, patient: bytes, record_id: bytes) -> _Predecessor | None:

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from functools import partial
 
 import pytest
 
@@ -15,6 +16,7 @@ from consilium.database import staff_merges
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.shared.queued.previews import Previews
 from consilium.gateway.shared.state.corrected_deaths import corrected_deaths_job
+from consilium.ingest.matching.conflicts import BOTH_STAY
 from consilium.ingest.matching.corrected_details import CORRECTION_REPLACED, CORRECTIONS_BASE, RECORD_REPLACED
 from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.matching.reconciliation import read_own_record
@@ -39,7 +41,13 @@ async def sources(opened):
         yield Sources(hospital)
 
 
-async def correct(sources, kind, elements, category=GENERAL, *, is_imported=True):
+@pytest.fixture(params=[True, False], ids=["message-in-between", "no-message-in-between"])
+def correct(request):
+    """The journal knows a correction as a version only if it first reads it after `records correct`."""
+    return partial(replace_record, is_imported=request.param)
+
+
+async def replace_record(sources, kind, elements, category=GENERAL, *, is_imported):
     """Replace the only record of a type with one that has other elements. None removes an element."""
     ((line, resource),) = await sources.chart(kind)
     record = await read_own_record(sources.session, line.record)
@@ -58,7 +66,7 @@ async def correct(sources, kind, elements, category=GENERAL, *, is_imported=True
 
 @pytest.mark.parametrize("route", ["mllp", "file"])
 @pytest.mark.parametrize("has_died", [True, False])
-async def test_a_new_name_keeps_the_corrected_vital_status(sources, route, has_died):
+async def test_a_new_name_keeps_the_corrected_vital_status(sources, correct, route, has_died):
     await send(sources, route, adt(1, death="" if has_died else "20260309|Y"))
     await correct(sources, "Patient", {"deceasedDateTime": "2026-03-09" if has_died else None})
     await send(sources, route, adt(2).replace("Gale^", "Gale-Marsh^"))
@@ -68,7 +76,7 @@ async def test_a_new_name_keeps_the_corrected_vital_status(sources, route, has_d
     assert await deaths.has_died(sources.session, sources.database, [sources.account()]) == has_died
 
 
-async def test_a_status_change_keeps_the_corrected_order(sources):
+async def test_a_status_change_keeps_the_corrected_order(sources, correct):
     await send(sources, "mllp", hl7("ORM^O01", 1, "ORC|NW|P1", "OBR|1|P1||2823-3^K^LN"))
     await correct(sources, "ServiceRequest", {"code": {"text": "Sodium"}})
     await send(sources, "mllp", hl7("ORM^O01", 2, "ORC|HD|P1"))
@@ -86,7 +94,9 @@ async def preview(sources, message, kind):
     return payload
 
 
-async def test_an_update_keeps_a_corrected_reaction_and_its_category_while_queued_and_afterwards(sources):
+async def test_an_update_keeps_a_corrected_reaction_and_its_category_while_queued_and_afterwards(
+    sources, correct
+):
     await send(sources, "mllp", adt(1, PENICILLIN))
     await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE}, RESTRICTED)
     payload = await preview(sources, adt(2, WITH_ONSET), "AllergyIntolerance")
@@ -95,30 +105,29 @@ async def test_an_update_keeps_a_corrected_reaction_and_its_category_while_queue
     assert (allergy["reaction"], await sources.is_general(line)) == (COLLAPSE, False)
 
 
-async def test_a_queued_result_has_the_category_of_the_correction(sources):
+async def test_a_queued_result_has_the_category_of_the_correction(sources, correct):
     await send(sources, "mllp", potassium(1, 4.1, numbers="|K1"))
     await correct(sources, "Observation", {}, RESTRICTED)
     assert GENERAL not in (await preview(sources, potassium(2, 4.5, "C", "|K1"), "Observation")).classes
 
 
-async def test_a_message_without_news_leaves_the_correction(sources):
+async def test_a_message_without_news_leaves_the_correction(sources, correct):
     await send(sources, "mllp", adt(1, PENICILLIN))
     await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE})
     await send(sources, "mllp", adt(2, "AL1|1|DA|7980^Penicillin G^RXNORM"))
     assert [allergy["id"] for _, allergy in await sources.chart("AllergyIntolerance")] == ["correction"]
 
 
-async def test_an_older_message_does_not_bring_back_a_corrected_death(sources):
+async def test_an_older_message_does_not_bring_back_a_corrected_death(sources, correct):
     await send(sources, "mllp", adt(2, death="20260309|Y"))
     await correct(sources, "Patient", {"deceasedDateTime": None})
     await send(sources, "mllp", adt(1, death="20260309|Y").replace("Gale^", "Gale-Marsh^"))
     assert ["deceasedDateTime" in patient for _, patient in await sources.chart("Patient")] == [False]
 
 
-@pytest.mark.parametrize("is_imported", [True, False])
-async def test_a_repair_leaves_what_an_update_has_kept_of_a_correction(sources, is_imported):
+async def test_a_repair_leaves_what_an_update_has_kept_of_a_correction(sources, correct):
     await send(sources, "mllp", adt(1, PENICILLIN))
-    await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE}, is_imported=is_imported)
+    await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE})
     await send(sources, "mllp", adt(2, WITH_ONSET))
     await repair(sources)
     assert [allergy["reaction"] for _, allergy in await sources.chart("AllergyIntolerance")] == [COLLAPSE]
@@ -130,14 +139,78 @@ def notice_count(sources, message=RECORD_REPLACED):
 
 async def test_a_reviewer_learns_that_an_update_has_replaced_a_corrected_allergen(sources):
     await send(sources, "mllp", adt(1, PENICILLIN))
-    await correct(sources, "AllergyIntolerance", {"code": AMOXICILLIN, "reaction": COLLAPSE})
+    await replace_record(
+        sources, "AllergyIntolerance", {"code": AMOXICILLIN, "reaction": COLLAPSE}, is_imported=True
+    )
     for hour, onset in enumerate(["2020", "2021"], start=2):
         await send(sources, "mllp", adt(hour, WITH_ONSET.replace("2020", onset)))
         ((_, allergy),) = await sources.chart("AllergyIntolerance")
         assert (allergy["reaction"], notice_count(sources)) == (COLLAPSE, 1)
 
 
-async def test_an_update_builds_on_the_senders_version_if_the_correction_is_lost(sources):
+async def test_both_allergens_stay_with_a_notice_if_the_journal_knows_the_corrected_one(sources):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    await replace_record(sources, "AllergyIntolerance", {"code": AMOXICILLIN}, is_imported=False)
+    await send(sources, "mllp", adt(2, WITH_ONSET))
+    assert (len(await sources.chart("AllergyIntolerance")), notice_count(sources, BOTH_STAY)) == (2, 1)
+
+
+async def test_a_repeated_allergy_leaves_a_corrected_allergen(sources, correct):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    await correct(sources, "AllergyIntolerance", {"code": AMOXICILLIN})
+    await send(sources, "mllp", adt(2, PENICILLIN))
+    assert [allergy["code"] for _, allergy in await sources.chart("AllergyIntolerance")] == [AMOXICILLIN]
+
+
+async def test_a_repeated_allergy_leaves_the_correction_until_the_sender_changes_it(sources, correct):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE})
+    for message in (adt(2, PENICILLIN), adt(4, PENICILLIN), adt(3, WITH_ONSET)):
+        await send(sources, "mllp", message)
+        ((_, allergy),) = await sources.chart("AllergyIntolerance")
+        assert (allergy["id"], notice_count(sources)) == ("correction", 0)
+    await send(sources, "mllp", adt(5, f"{PENICILLIN}|20200101"))
+    ((_, allergy),) = await sources.chart("AllergyIntolerance")
+    assert (allergy["reaction"] != COLLAPSE, notice_count(sources)) == (True, 1)
+
+
+async def test_a_repeated_result_leaves_the_corrected_value(sources, correct):
+    await send(sources, "mllp", potassium(1, 4.1, numbers="|K1"))
+    await correct(sources, "Observation", {"valueQuantity": {"value": 6.1}})
+    await send(sources, "mllp", potassium(2, 4.1, numbers="|K1"))
+    assert [result["id"] for _, result in await sources.chart("Observation")] == ["correction"]
+
+
+async def test_the_sdk_without_a_node_leaves_the_correction_of_a_repeated_allergy(sources, correct):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE})
+    await sources.sdk(adt(2, PENICILLIN).encode())
+    assert [allergy["id"] for _, allergy in await sources.chart("AllergyIntolerance")] == ["correction"]
+
+
+async def test_a_repeated_message_does_not_bring_back_a_corrected_death(sources, correct):
+    await send(sources, "mllp", adt(1, death="20260309|Y"))
+    await correct(sources, "Patient", {"deceasedDateTime": None})
+    await corrected_deaths_job(sources.session, sources.journal).run_once()
+    await send(sources, "mllp", adt(2, death="20260309|Y"))
+    assert ["deceasedDateTime" in patient for _, patient in await sources.chart("Patient")] == [False]
+    assert not await deaths.has_died(sources.session, sources.database, [sources.account()])
+
+
+async def test_a_reviewer_learns_that_an_order_has_replaced_a_correction_after_a_status_change(
+    sources, correct
+):
+    order = ("ORC|NW|P1", "OBR|1|P1||2823-3^K^LN")
+    await send(sources, "mllp", hl7("ORM^O01", 1, *order))
+    await correct(sources, "ServiceRequest", {"code": {"text": "Sodium"}})
+    await send(sources, "mllp", hl7("ORM^O01", 2, "ORC|HD|P1"))
+    assert notice_count(sources) == 0
+    await send(sources, "mllp", hl7("ORM^O01", 3, "ORC|XO|P1", order[1]))
+    ((_, resource),) = await sources.chart("ServiceRequest")
+    assert (resource["code"] != {"text": "Sodium"}, notice_count(sources)) == (True, 1)
+
+
+async def test_an_update_builds_on_the_senders_version_if_the_correction_is_lost(sources, correct):
     await send(sources, "mllp", adt(1, PENICILLIN))
     await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE})
     ((line, _),) = await sources.chart("AllergyIntolerance")
@@ -147,7 +220,7 @@ async def test_an_update_builds_on_the_senders_version_if_the_correction_is_lost
     assert allergy["reaction"][0]["manifestation"] == [{"text": "Anaphylaxis"}]
 
 
-async def test_the_sdk_reports_an_update_that_replaces_a_correction_as_applied(sources):
+async def test_the_sdk_reports_an_update_that_replaces_a_correction_as_applied(sources, correct):
     await send(sources, "file", export(NORA))
     await correct(sources, "Patient", {"gender": "other"})
     result = await sources.sdk(export(NORA | {"active": True}), node=sources.hospital.folder)
@@ -178,11 +251,11 @@ async def test_the_sdk_lists_a_replaced_correction_by_reception(sources, has_nod
     result = await sources.sdk(export(NORA | {"active": True}), node=node)
     ((_, patient),) = await sources.chart("Patient")
     assert (result.corrected, patient["gender"]) == (1, "female")
-    assert [entry.partition(":")[0] for entry in result.unapplied] == [f"Patient {correction_id.hex()}"]
+    assert result.unapplied == (f"Patient {correction_id.hex()}: {CORRECTION_REPLACED}",)
     assert notice_count(sources, CORRECTION_REPLACED) == has_node
 
 
-async def test_an_update_that_adopts_a_corrected_allergen_keeps_its_reaction(sources):
+async def test_an_update_that_adopts_a_corrected_allergen_keeps_its_reaction(sources, correct):
     await send(sources, "mllp", adt(1, "IAM|1|DA|7980^Penicillin G^RXNORM|||A|17", event="A60"))
     await correct(sources, "AllergyIntolerance", {"code": AMOXICILLIN, "reaction": COLLAPSE})
     await send(sources, "mllp", adt(2, "IAM|1|DA|723^Amoxicillin^RXNORM|||U|17", event="A60"))
@@ -195,7 +268,7 @@ async def test_an_update_that_adopts_a_corrected_allergen_keeps_its_reaction(sou
     [(["mllp"], True), (["mllp"], False), (["file"], False), (["file", "mllp"], False)],
 )
 async def test_an_update_keeps_a_moved_reaction_and_only_a_correction_prevents_a_repair(
-    sources, routes, is_corrected
+    sources, correct, routes, is_corrected
 ):
     await send(sources, routes[0], adt(0))
     await send(sources, routes[-1], adt(1, PENICILLIN))
@@ -218,7 +291,7 @@ async def current_allergies(sources):
     return [record.resource for record in records if record.resource["resourceType"] == "AllergyIntolerance"]
 
 
-async def test_an_update_keeps_a_correction_in_an_account_that_was_merged_into_another(sources):
+async def test_an_update_keeps_a_correction_in_an_account_that_was_merged_into_another(sources, correct):
     duplicate = person("200", family="Marsh", born="1980-01-02")
     await send(sources, "file", export(duplicate))
     await send(sources, "mllp", adt(1, PENICILLIN))
@@ -234,7 +307,7 @@ async def test_an_update_keeps_a_correction_in_an_account_that_was_merged_into_a
     assert (await sources.chart("AllergyIntolerance", duplicate), notice_count(sources)) == ([], 1)
 
 
-async def test_an_update_and_a_repair_do_not_bring_back_an_erased_correction(sources):
+async def test_an_update_and_a_repair_do_not_bring_back_an_erased_correction(sources, correct):
     await send(sources, "mllp", adt(1, PENICILLIN))
     await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE})
     ((line, _),) = await sources.chart("AllergyIntolerance")
@@ -248,7 +321,7 @@ async def test_an_update_and_a_repair_do_not_bring_back_an_erased_correction(sou
 
 
 async def test_an_update_and_a_repair_keep_a_correction_that_is_newer_than_a_restored_backup(
-    opened, tmp_path
+    opened, correct, tmp_path
 ):
     async with opened() as hospital:
         await send(Sources(hospital), "mllp", adt(1, PENICILLIN))
@@ -267,7 +340,7 @@ async def test_an_update_and_a_repair_keep_a_correction_that_is_newer_than_a_res
 
 @pytest.mark.parametrize("is_corrected", [True, False])
 async def test_an_interrupted_update_causes_a_notice_only_if_it_replaces_a_correction(
-    opened, monkeypatch, is_corrected
+    opened, correct, monkeypatch, is_corrected
 ):
     async with opened() as hospital:
         sources = Sources(hospital)

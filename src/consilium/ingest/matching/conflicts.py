@@ -14,6 +14,7 @@ import uuid
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from consilium.ingest.matching.corrected_details import since_senders_version
 from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, Stage
 from consilium.ingest.matching.ordering import supersedes
 from consilium.ingest.matching.record_index import RecordIndex, Versions
@@ -161,7 +162,11 @@ class Conflicts:
         self, new: RecordFingerprint, statement: Statement, members: Sequence[Versions]
     ) -> list[Versions]:
         """Return the members that `new` may replace without the loss of a fact, the best one first."""
-        same_content = [versions for versions in members if versions[-1].essence == new.essence]
+        same_content = [
+            versions
+            for versions in members
+            if new.essence in (versions[-1].essence, since_senders_version(new, versions)[0].essence)
+        ]
         if same_content:
             return same_content
         compatible, unknown = [], []

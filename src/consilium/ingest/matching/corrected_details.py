@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from consilium.ingest.matching.chart_changes import DeduplicationResult, UnresolvedChange
+from consilium.ingest.matching.fingerprints import RecordFingerprint, Stage
 from consilium.ingest.validation.sender_addresses import base_in, sender_base
 
 CORRECTIONS_BASE: Final = sender_base(hashlib.sha256(b"corrected details").digest()[:16])
@@ -30,6 +31,25 @@ def report_replaced_corrections(changes: DeduplicationResult) -> None:
             if base_in(previous.reference) == CORRECTIONS_BASE:
                 label = f"Patient {previous.record.hex()}"
                 changes.unresolved.append(UnresolvedChange(previous.record, label, CORRECTION_REPLACED))
+
+
+def since_senders_version(
+    new: RecordFingerprint, versions: Sequence[RecordFingerprint]
+) -> Sequence[RecordFingerprint]:
+    """Return the last version from the sender of `new`, and the manual corrections and moves that follow it.
+
+    The journal has those as versions if it first read them after they had replaced the record. If anything else
+    follows the sender's version, the result has only the newest version.
+    """
+    for position, version in reversed(list(enumerate(versions))):
+        is_retracted = version.withdrawal or version.stage is Stage.RETRACTED
+        if is_retracted or not version.record or base_in(version.reference) is not None:
+            break
+        if version.source if new.essence else version.name == new.name:
+            return versions[position:]
+        if version.source:
+            break
+    return versions[-1:]
 
 
 def report_replaced_records(changes: DeduplicationResult, correction_ids: Mapping[bytes, bytes]) -> None:

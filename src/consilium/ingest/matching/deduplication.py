@@ -21,7 +21,7 @@ from consilium.contracts.kernel.classes import GENERAL
 from consilium.formats.fhir.patient_details import is_deceased
 from consilium.formats.results.ranking import RESULT_TYPES
 from consilium.formats.us_core.vital_signs import DIASTOLIC, PANEL
-from consilium.ingest.matching import moved_copies
+from consilium.ingest.matching import moved_copies, order_status
 from consilium.ingest.matching.arrivals import (
     Arrival,
     ConversionPair,
@@ -46,6 +46,7 @@ from consilium.ingest.matching.conflicts import (
     sibling_id,
 )
 from consilium.ingest.matching.conversions import obsolete_conversions, overlap
+from consilium.ingest.matching.corrected_details import since_senders_version
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
     RecordFingerprint,
@@ -364,13 +365,16 @@ class RecordDeduplicator:
         is_newer = (is_paired and fingerprint.source == newest_version.source) or supersedes(
             fingerprint, versions
         )
+        # After a restore, an order's change of status looks like a manual correction.
+        may_repeat = fingerprint.essence and fingerprint.kind not in order_status.TYPES
+        stated_version = since_senders_version(fingerprint, versions)[0] if may_repeat else newest_version
         if (
             fingerprint.essence
-            and fingerprint.essence != newest_version.essence
+            and fingerprint.essence != stated_version.essence
             and not is_retracted(newest_version)
         ):
             if is_newer:
-                arrival = self._completed(arrival, newest_version)
+                arrival = self._completed(arrival, newest_version, stated_version)
             elif (late_death := self._with_late_death(arrival, versions)) is not None:
                 arrival, is_newer = late_death, True
             fingerprint = arrival.new
@@ -383,6 +387,9 @@ class RecordDeduplicator:
                     else newest_version,
                     versions,
                 )
+            return self._editor.skip(arrival, newest_version)
+        if is_newer and stated_version is not newest_version and _is_same(fingerprint, stated_version):
+            self._editor.observe(_restated(newest_version, fingerprint)._replace(source=b""), versions)
             return self._editor.skip(arrival, newest_version)
         if not is_newer:
             if fingerprint.kind in RESULT_TYPES and is_late_preliminary(fingerprint, versions):
@@ -647,8 +654,11 @@ class RecordDeduplicator:
 
     # --- empty fields -------------------------------------------------------------------------------------------------
 
-    def _completed(self, arrival: Arrival, previous: RecordFingerprint) -> Arrival:
-        """Return a new version with the elements of the previous version that its message left empty."""
+    def _completed(self, arrival: Arrival, previous: RecordFingerprint, stated: RecordFingerprint) -> Arrival:
+        """Return a new version with the elements of the previous version that its message left empty.
+
+        `stated` is the sender's last version, which differs from `previous` after a manual correction.
+        """
         new, version = arrival.new, arrival.version
         elements = [DEATH] if new.kind == "Patient" else []
         if new.key:
@@ -662,7 +672,7 @@ class RecordDeduplicator:
         )
         if not elements or is_obsolete or is_retracted(new):
             return arrival
-        old, current = self._editor.content(previous), self._editor.current_content(previous)
+        old, current = self._editor.content(stated), self._editor.current_content(previous)
         statement = statements.statement_of(arrival.resource)
         fitting = [
             raw
@@ -673,7 +683,7 @@ class RecordDeduplicator:
             return arrival
         completed = self._completed_from(arrival, old if old in fitting else None, elements, previous)
         # A message that only repeats what its sender said before must not undo a manual correction.
-        if current is old or _is_same(completed.new, previous):
+        if current is old or _is_same(completed.new, stated):
             return completed
         return self._completed_from(arrival, current, elements, previous)
 

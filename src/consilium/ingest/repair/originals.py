@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from itertools import dropwhile, pairwise
 
 from consilium.client.events import wait_until_visible
-from consilium.client.operations.charts import moving
 from consilium.client.operations.network.history import records_of
 from consilium.client.session import Session
 from consilium.ingest.intake_classifier import ImportClassifier
@@ -26,6 +25,7 @@ from consilium.ingest.readers.input_files import read_chart
 from consilium.ingest.repair.documents import may_be_portal_note, missing_elements
 from consilium.ingest.repair.plan import RepairPlan, RepairPlanner
 from consilium.ingest.repair.replay import Replay
+from consilium.ingest.revisions import is_manual_correction
 from consilium.ledger.errors import Refused
 
 
@@ -108,11 +108,9 @@ def _has_manual_correction(
 ) -> bool:
     """Return whether something other than a message has replaced a version, so that later ones may have its details."""
     if versions and versions[-1].source:
-        for old, new in pairwise(dropwhile(lambda version: not version.source, versions)):
-            if new.source or new.withdrawal or new.content in (b"", old.content):
-                continue
-            if new.record != moving.made_of(session.wallet, old.record)[0]:
-                return True
+        pairs = pairwise(dropwhile(lambda version: not version.source, versions))
+        if any(is_manual_correction(session, old, new) for old, new in pairs):
+            return True
     replacements = (
         index.find(later_ids[version.record]) for version in versions if version.record in later_ids
     )
