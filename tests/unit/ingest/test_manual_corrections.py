@@ -17,7 +17,12 @@ from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.shared.queued.previews import Previews
 from consilium.gateway.shared.state.corrected_deaths import corrected_deaths_job
 from consilium.ingest.matching.conflicts import BOTH_STAY
-from consilium.ingest.matching.corrected_details import CORRECTION_REPLACED, CORRECTIONS_BASE, RECORD_REPLACED
+from consilium.ingest.matching.corrected_details import (
+    CORRECTION_REPLACED,
+    CORRECTIONS_BASE,
+    RECORD_REPLACED,
+    REPETITION_SKIPPED,
+)
 from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.queue.api import Change, IngestionBatch
@@ -172,6 +177,68 @@ async def test_a_repeated_allergy_leaves_the_correction_until_the_sender_changes
     await send(sources, "mllp", adt(5, f"{PENICILLIN}|20200101"))
     ((_, allergy),) = await sources.chart("AllergyIntolerance")
     assert (allergy["reaction"] != COLLAPSE, notice_count(sources)) == (True, 1)
+
+
+async def test_a_reviewer_gets_one_notice_if_a_sender_keeps_repeating_a_corrected_allergy(sources):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    await replace_record(sources, "AllergyIntolerance", {"reaction": COLLAPSE}, is_imported=False)
+    for hour in (2, 3):
+        await send(sources, "mllp", adt(hour, PENICILLIN))
+        assert notice_count(sources, REPETITION_SKIPPED) == 1
+
+
+async def test_a_return_to_an_earlier_reaction_is_reported_if_the_original_in_between_is_lost(sources):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    earlier_ids = {line.record for line in await sources.lines()}
+    await sources.sdk(adt(2, "AL1|1|DA|7980^Penicillin G^RXNORM|MI|Rash").encode())
+    ((allergy_line, _),) = await sources.chart("AllergyIntolerance")
+    lost_ids = {line.record for line in await sources.lines()} - earlier_ids - {allergy_line.record}
+    async with without(sources, list(lost_ids), is_lost=True):
+        result = await sources.sdk(adt(3, PENICILLIN).encode())
+    assert [entry.partition(":")[0] for entry in result.unapplied] == [
+        f"AllergyIntolerance {allergy_line.record.hex()}"
+    ]
+
+
+async def test_a_conditional_update_in_a_file_is_no_manual_correction(sources):
+    segment = "IAM|1|DA|7980^Penicillin G^RXNORM|SV|Anaphylaxis|{}|17^WARD^1.2.3.9^ISO"
+    await send(sources, "mllp", adt(1, segment.format("A"), event="A60"))
+    ((line, allergy),) = await sources.chart("AllergyIntolerance")
+    resource = json.loads((await read_own_record(sources.session, line.record)).raw)
+    ((_, patient),) = await sources.chart("Patient")
+    identifier = "{system}|{value}".format(**allergy["identifier"][0])
+    entries = [
+        {
+            "fullUrl": resource["patient"]["reference"],
+            "resource": patient,
+            "request": {"method": "POST", "url": "Patient"},
+        },
+        {
+            "resource": resource | {"id": "update", "reaction": COLLAPSE},
+            "request": {"method": "PUT", "url": f"AllergyIntolerance?identifier={identifier}"},
+        },
+    ]
+    await send(
+        sources,
+        "file",
+        json.dumps({"resourceType": "Bundle", "type": "transaction", "entry": entries}).encode(),
+    )
+    assert [allergy["reaction"] for _, allergy in await sources.chart("AllergyIntolerance")] == [COLLAPSE]
+    await send(sources, "mllp", adt(2, segment.format("U"), event="A60"))
+    assert [current["reaction"] for _, current in await sources.chart("AllergyIntolerance")] == [
+        allergy["reaction"]
+    ]
+
+
+async def test_a_repeated_allergy_causes_no_notice_after_a_move(sources):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    ((line, _),) = await sources.chart("AllergyIntolerance")
+    wallets = ManagedWallets(sources.database)
+    wallet = wallets.open(wallets.of_account(sources.account()), str)
+    await moving.move(sources.session, line.record, [RESTRICTED], wallet=wallet)
+    await sources.drain()
+    await send(sources, "mllp", adt(2, PENICILLIN))
+    assert (len(await current_allergies(sources)), ReviewQueue(sources.database).page()) == (1, [])
 
 
 async def test_a_repeated_result_leaves_the_corrected_value(sources, correct):

@@ -20,6 +20,10 @@ RECORD_REPLACED: Final = (
     "The sender has replaced a record that staff had corrected. Compare the two versions. If a mistake has "
     "returned, correct it in the sender's system."
 )
+REPETITION_SKIPPED: Final = (
+    "The sender has repeated a version that this record had replaced, and the chart keeps this record. Compare the "
+    "two, and correct the sender's system or the chart."
+)
 
 
 def report_replaced_corrections(changes: DeduplicationResult) -> None:
@@ -39,7 +43,8 @@ def since_senders_version(
     """Return the last version from the sender of `new`, and the manual corrections and moves that follow it.
 
     The journal has those as versions if it first read them after they had replaced the record. If anything else
-    follows the sender's version, the result has only the newest version.
+    follows the sender's version, the result has only the newest version. A conversion whose original was lost before
+    the journal read it looks like a correction, so a caller must not skip anything silently because of this result.
     """
     for position, version in reversed(list(enumerate(versions))):
         is_retracted = version.withdrawal or version.stage is Stage.RETRACTED
@@ -47,7 +52,7 @@ def since_senders_version(
             break
         if version.source if new.essence else version.name == new.name:
             return versions[position:]
-        if version.source:
+        if version.source or (new.key and not version.key):  # A correction inherits the key.
             break
     return versions[-1:]
 

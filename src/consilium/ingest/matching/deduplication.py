@@ -46,7 +46,7 @@ from consilium.ingest.matching.conflicts import (
     sibling_id,
 )
 from consilium.ingest.matching.conversions import obsolete_conversions, overlap
-from consilium.ingest.matching.corrected_details import since_senders_version
+from consilium.ingest.matching.corrected_details import REPETITION_SKIPPED, since_senders_version
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
     RecordFingerprint,
@@ -390,6 +390,8 @@ class RecordDeduplicator:
             return self._editor.skip(arrival, newest_version)
         if is_newer and stated_version is not newest_version and _is_same(fingerprint, stated_version):
             self._editor.observe(_restated(newest_version, fingerprint)._replace(source=b""), versions)
+            if newest_version.content != stated_version.content:
+                self._editor.report(newest_version.record, newest_version, REPETITION_SKIPPED)
             return self._editor.skip(arrival, newest_version)
         if not is_newer:
             if fingerprint.kind in RESULT_TYPES and is_late_preliminary(fingerprint, versions):
