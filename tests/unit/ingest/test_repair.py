@@ -41,7 +41,7 @@ def as_released():
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(RecordDeduplicator, "_place", lambda *_: None)
-        patch.setattr(RecordDeduplicator, "_completed", lambda self, arrival, previous: arrival)
+        patch.setattr(RecordDeduplicator, "_completed", lambda self, arrival, *versions: arrival)
         patch.setattr(deduplication, "precedes", lambda *_: False)
         patch.setattr(conversion, "gives_no_information", lambda resource: False)
         patch.setattr(retractions, "list_keys", list_keys)
