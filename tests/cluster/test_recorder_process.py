@@ -40,6 +40,7 @@ async def recorder_health(endpoint):
         return (await answer.json())["recorder"]
 
 
+@pytest.mark.extended
 async def test_a_killed_recorder_is_replaced_and_records_everything_once():
     async with LocalCluster(nodes=1) as cluster:
         kim, rpc = Wallet.create("Kim", "practitioner"), cluster.clients[0]

@@ -88,6 +88,7 @@ def change_at_random(database, random, now_ms):
 
 
 @pytest.mark.integration
+@pytest.mark.extended
 def test_the_list_equals_the_one_that_reads_every_device(store):
     random, totals = Random(1), set()
     with store.write() as transaction:

@@ -53,6 +53,7 @@ def test_the_build_error_names_the_broken_application(files: dict[str, str], tmp
     assert (tmp_path / "built").is_dir()  # what was there stays
 
 
+@pytest.mark.extended
 def test_an_installed_plugin_brings_its_pages_styles_workers_types_and_error_texts(site, tmp_path):  # noqa: F811
     built = tmp_path / "built"
     install_scaffold(site, "notary")

@@ -84,6 +84,7 @@ async def test_a_routine_update_waits_and_keeps_a_reaction_and_a_death(sources):
         (DEAD, [("|N", False), ("", False)]),
     ],
 )
+@pytest.mark.extended
 async def test_a_death_and_its_correction_count_while_updates_wait(sources, recorded_death, updates):
     await send(sources, "mllp", adt(1, death=recorded_death))
     account, notices = sources.account(), notices_of(sources)
@@ -172,6 +173,7 @@ async def test_work_waits_for_an_unreadable_record_only_until_it_is_lost(sources
         assert await read_own_record(sources.session, patient_id) is None
 
 
+@pytest.mark.extended
 async def test_a_queued_death_ends_if_a_newer_file_overtakes_it(sources):
     def version(day, **fields):
         return NORA | {"meta": {"lastUpdated": f"2026-03-0{day}T00:00:00Z"}} | fields

@@ -204,6 +204,7 @@ def by_person(act: Act) -> Any:
     return replace(act.body, place=ProviderView(b"", person, person, b"").place(0))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("leaking", [without_a_secret, by_person])
 def test_the_linking_check_detects_a_deliberate_leak(leaking: Callable[[Act], Any]) -> None:
     found = recognised(BOTH, [act._replace(body=leaking(act)) for act in others(BOTH)])

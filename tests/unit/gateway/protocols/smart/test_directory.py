@@ -180,6 +180,7 @@ async def test_an_idle_login_continues_during_an_outage_of_the_provider(north):
     assert await north.code_of(tokens["access_token"]) == "gateway.unauthorised"
 
 
+@pytest.mark.extended
 async def test_a_long_idle_login_waits_for_the_end_of_the_providers_outage(north):
     tokens = await idle_login(north)
     await north.forward(31 * 60)

@@ -208,6 +208,7 @@ async def test_a_large_record_is_part_of_the_chart(care: MemoryNetwork) -> None:
     assert tuple(entry.record for entry in chart if entry.is_listed) == imported.records
 
 
+@pytest.mark.extended
 async def test_the_portal_learns_that_records_are_still_arriving(care: MemoryNetwork, monkeypatch) -> None:
     monkeypatch.setattr(openings, "STAGED_RECORDS_MIN", 16)
     monkeypatch.setattr(openings, "AFTER_SUMMARY_S", 0.0)
