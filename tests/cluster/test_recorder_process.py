@@ -5,6 +5,7 @@ import json
 import signal
 
 import psutil
+import pytest
 
 from consilium import sdk
 from consilium.client.events import wait_until_visible

@@ -58,7 +58,12 @@ async def log_in(endpoint):
 
 
 @pytest.mark.parametrize(
-    ("commit", "protocol_version"), [("ac0df590", 6), (RELEASE_0_4, 7), (PREVIOUS_RELEASE, 9)]
+    ("commit", "protocol_version"),
+    [
+        pytest.param("ac0df590", 6, marks=pytest.mark.extended),
+        pytest.param(RELEASE_0_4, 7, marks=pytest.mark.extended),
+        (PREVIOUS_RELEASE, 9),
+    ],
 )
 async def test_staff_log_in_through_their_application_and_keep_their_access(
     commit, protocol_version, monkeypatch

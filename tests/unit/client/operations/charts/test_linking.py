@@ -590,7 +590,7 @@ async def test_an_erasure_finds_her_own_link_although_the_chart_does_not_open(tw
     assert (result.linked_accounts, result.has_unread_links) == ((two.eve.identity,), True)
 
 
-@pytest.mark.parametrize("delay_s", [0, 3_600])
+@pytest.mark.parametrize("delay_s", [0, pytest.param(3_600, marks=pytest.mark.extended)])
 async def test_an_erasure_names_the_merged_accounts_unless_the_members_are_too_slow(
     two, monkeypatch, delay_s
 ):
