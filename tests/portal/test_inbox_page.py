@@ -173,9 +173,10 @@ async def type_before_the_draft_has_loaded(inbox, text):
         await has_typed.wait()
         await route.continue_()
 
-    await page.route("**/staff/unfinished/*", delay, times=1)
+    await inbox.visitor.intercept("**/staff/unfinished/*", delay)
     await page.keyboard.press("n")
     await page.keyboard.type(text)
+    await expect(page.locator(".early-note")).to_have_value(text)
     await inbox.acknowledge()
     await expect(inbox.problem).to_contain_text("Your note was not recorded")
     has_typed.set()
