@@ -103,7 +103,11 @@ class Conflicts:
                 if len(corrected) > 1
                 else Placement((corrected or family)[0])
             )
-        if matches := self._matches(new, statement, self._with_list_members(family)):
+        # Without an order number, an erased result's key also fits the next measurement of that test and day.
+        may_be_another = version.is_guess and new.kind == "Observation"
+        if matches := self._matches(
+            new, statement, self._with_list_members(family), needs_content=may_be_another
+        ):
             return Placement(matches[0])
         if is_correction and not version.is_guess and len(active) == 1:
             return Placement(active[0])
@@ -159,9 +163,17 @@ class Conflicts:
         return members
 
     def _matches(
-        self, new: RecordFingerprint, statement: Statement, members: Sequence[Versions]
+        self,
+        new: RecordFingerprint,
+        statement: Statement,
+        members: Sequence[Versions],
+        *,
+        needs_content: bool,
     ) -> list[Versions]:
-        """Return the members that `new` may replace without the loss of a fact, the best one first."""
+        """Return the members that `new` may replace without the loss of a fact, the best one first.
+
+        With `needs_content`, an unreadable member matches only if it had the same content or the same original.
+        """
         same_content = [
             versions
             for versions in members
@@ -172,10 +184,14 @@ class Conflicts:
         compatible, unknown = [], []
         for versions in members:
             stored = self._statement(versions)
-            if stored is None or (len(members) == 1 and new.source and new.source == versions[-1].source):
+            is_reconverted = len(members) == 1 and new.source and new.source == versions[-1].source
+            may_be_same = not needs_content or any(version.essence == new.essence for version in versions)
+            if is_reconverted or (stored is None and may_be_same):
                 unknown.append(versions)  # An improved converter may read the same original differently.
-            elif not stored.conflicts_with(statement) and (
-                new.kind != "Observation" or statement.name or not stored.name
+            elif (
+                stored is not None
+                and not stored.conflicts_with(statement)
+                and (new.kind != "Observation" or statement.name or not stored.name)
             ):
                 compatible.append(versions)
         return compatible or (unknown if len(members) == 1 else [])
