@@ -28,7 +28,7 @@ async def test_a_notice_stays_until_all_records_have_arrived(one_node, visitor) 
     await import_chart(cluster, allergy("Penicillin"))
     async with endpoint_with(cluster, 0, Wallet.create("Dr Kim", "practitioner")):
         await log_in(visitor, cluster, 0, "Dr Kim")
-        await page.route(f"**/charts/{patient_id}", report_slow_opening)
+        await visitor.intercept(f"**/charts/{patient_id}", report_slow_opening)
         await page.evaluate("hash => { location.hash = hash; }", f"#/chart/{patient_id}")
         notice = page.get_by_text("Records from other institutions are still arriving.")
         await notice.wait_for()

@@ -113,11 +113,12 @@ async def work_through_inbox(demo, visitor):
     await page.get_by_label("Items to show").select_option("done")
     await expect(page.locator(".item-pane")).to_contain_text("Acknowledged by Dr. Lee")
     await expect(items.filter(has_text="6.9 mmol/L")).to_have_count(1)
-    await check_further_kinds_of_item(page, items)
+    await check_further_kinds_of_item(visitor, items)
 
 
-async def check_further_kinds_of_item(page, items):
+async def check_further_kinds_of_item(visitor, items):
     """Turn the listed item into a discharge, a correction and a held result, which gateway tests produce for real."""
+    page = visitor.page
 
     async def replace_items(route):
         response = await route.fetch()
@@ -133,7 +134,7 @@ async def check_further_kinds_of_item(page, items):
         ]
         await route.fulfill(response=response, json={"items": listed, "next": None})
 
-    await page.route("**/staff/inbox?*", replace_items)
+    await visitor.intercept("**/staff/inbox?*", replace_items)
     await page.get_by_label("Items to show").select_option("done")
     await expect(items).to_contain_text(["Discharge", "first reported as 7.8", "Patient uncertain"])
     await expect(page.locator(".item-records")).to_contain_text("2004")
