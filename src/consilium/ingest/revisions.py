@@ -42,6 +42,7 @@ from consilium.ingest.matching.chart_changes import (
     UnresolvedChange,
     replacement_key,
 )
+from consilium.ingest.matching.conflicts import report_kept_out
 from consilium.ingest.matching.corrected_details import report_replaced_records, since_senders_version
 from consilium.ingest.matching.fingerprints import (
     Fingerprinter,
@@ -126,6 +127,7 @@ class RevisionResolver:
             for withdrawal in changes.withdrawn
             if withdrawal.record in erased_ids
         ]
+        report_kept_out(changes, erased_ids)
         changes.erased += changes.drop(erased_ids)
         report_replaced_records(changes, self._replaced_corrections(changes, predecessors_by_id))
         changes.corrected = {

@@ -11,15 +11,16 @@ from __future__ import annotations
 
 import itertools
 import uuid
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from consilium.ingest.matching.chart_changes import DeduplicationResult, UnresolvedChange
 from consilium.ingest.matching.corrected_details import since_senders_version
 from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, Stage
 from consilium.ingest.matching.ordering import supersedes
 from consilium.ingest.matching.record_index import RecordIndex, Versions
 from consilium.ingest.validation.source_versions import SourceVersion
-from consilium.ingest.validation.statements import ALLERGY, RESULTS, Statement, statement_of
+from consilium.ingest.validation.statements import ALLERGY, RESULTS, TYPES, Statement, statement_of
 
 COMPARED_MAX: Final = 16
 """The number of a key's latest siblings whose content is compared, which bounds the reads for one resource."""
@@ -30,6 +31,10 @@ BOTH_STAY: Final = (
 UNCERTAIN_TARGET: Final = (
     "The sender corrected or retracted a record, but did not identify it with certainty. The earlier records stay in "
     "the chart. Ask the sender to retract the wrong one."
+)
+KEPT_OUT: Final = (
+    "The sender used the identity of an erased record for different content, which is not in the chart. Check it in "
+    "the sender's system. If it is a new fact, tell the clinician, and ask the sender to send it with its own number."
 )
 
 
@@ -103,11 +108,7 @@ class Conflicts:
                 if len(corrected) > 1
                 else Placement((corrected or family)[0])
             )
-        # Without an order number, an erased result's key also fits the next measurement of that test and day.
-        may_be_another = version.is_guess and new.kind == "Observation"
-        if matches := self._matches(
-            new, statement, self._with_list_members(family), needs_content=may_be_another
-        ):
+        if matches := self._matches(new, statement, self._with_list_members(family)):
             return Placement(matches[0])
         if is_correction and not version.is_guess and len(active) == 1:
             return Placement(active[0])
@@ -163,17 +164,9 @@ class Conflicts:
         return members
 
     def _matches(
-        self,
-        new: RecordFingerprint,
-        statement: Statement,
-        members: Sequence[Versions],
-        *,
-        needs_content: bool,
+        self, new: RecordFingerprint, statement: Statement, members: Sequence[Versions]
     ) -> list[Versions]:
-        """Return the members that `new` may replace without the loss of a fact, the best one first.
-
-        With `needs_content`, an unreadable member matches only if it had the same content or the same original.
-        """
+        """Return the members that `new` may replace without the loss of a fact, the best one first."""
         same_content = [
             versions
             for versions in members
@@ -184,14 +177,10 @@ class Conflicts:
         compatible, unknown = [], []
         for versions in members:
             stored = self._statement(versions)
-            is_reconverted = len(members) == 1 and new.source and new.source == versions[-1].source
-            may_be_same = not needs_content or any(version.essence == new.essence for version in versions)
-            if is_reconverted or (stored is None and may_be_same):
+            if stored is None or (len(members) == 1 and new.source and new.source == versions[-1].source):
                 unknown.append(versions)  # An improved converter may read the same original differently.
-            elif (
-                stored is not None
-                and not stored.conflicts_with(statement)
-                and (new.kind != "Observation" or statement.name or not stored.name)
+            elif not stored.conflicts_with(statement) and (
+                new.kind != "Observation" or statement.name or not stored.name
             ):
                 compatible.append(versions)
         return compatible or (unknown if len(members) == 1 else [])
@@ -200,6 +189,17 @@ class Conflicts:
         stated = next((version for version in reversed(versions) if version.content and version.record), None)
         resource = None if stated is None else self._read(stated)
         return None if resource is None else statement_of(resource)
+
+
+def report_kept_out(changes: DeduplicationResult, record_ids: Collection[bytes]) -> None:
+    """Add a notice for each new version of an erased record that may be a different fact, which nobody can compare."""
+    for new in changes.fingerprints:
+        if new.record not in record_ids or not new.essence or new.kind not in TYPES:
+            continue
+        if all(version.essence != new.essence for version in changes.history.get(new.record, ())):
+            erased_id = changes.corrected[new.record]
+            label = f"{new.kind} {erased_id.hex()}"
+            changes.unresolved.append(UnresolvedChange(erased_id + new.essence, label, KEPT_OUT))
 
 
 def sibling_id(reference: str, number: int) -> str:

@@ -83,11 +83,20 @@ class Send(Action, frozen=True):
     async def run(self, world: World) -> None:
         require(world.model.is_active(self.patient) and self.hospital in employing_hospitals(world))
         await world.once(register_number, self.hospital, self.patient)
+        similar_markers = {
+            message.marker
+            for message in world.state(_SentMessages)
+            if (message.hospital, message.patient, message.form) == (self.hospital, self.patient, self.form)
+        }
         world.state(_SentMessages).append(self)
         kind, message_type, templates = FORMS[self.form]
         item = world.add_item(Item(self.marker, self.patient, self.hospital, kind))
         patient = replace(world.person(self.patient), institution=self.hospital)
-        with world.changing(item.stored):
+        # A message with the identity of an erased record stays out of the chart, and a reviewer gets a notice.
+        may_stay_out = "{number}" not in templates[0] and any(
+            world.model.items[marker].erased.holds is not False for marker in similar_markers
+        )
+        with world.changing(item.stored, to=None if may_stay_out else True):
             for index, template in enumerate(templates):
                 next_second(world)
                 segments = template.format(marker=self.marker, number=stable_id(self.marker))
