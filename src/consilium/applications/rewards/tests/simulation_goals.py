@@ -222,7 +222,8 @@ class Collect(Action, frozen=True):
         status = await sdk.rewards.goal_status(world.patient(self.patient), clinic)
         lag_s = max(world.model.now_ms() - world.gateway_time_ms(CLINIC), 0) / 1_000
         wait_s = (require(status.next_check_ms) - world.model.now_ms()) / 1_000 + lag_s
-        await world.network.jump(max(wait_s, 0) + 1)
+        # A read that starts during a jump expires, and the job would repeat it only an hour later.
+        await world.network.jump(max(wait_s - 1, 0))
         await world.network.pause(checks.INTERVAL_S + 10)
         await world.settle()
         status = await sdk.rewards.goal_status(world.patient(self.patient), clinic)
