@@ -192,7 +192,7 @@ class Conflicts:
 
 
 def report_kept_out(changes: DeduplicationResult, record_ids: Collection[bytes]) -> None:
-    """Add a notice for each new version of an erased record that may be a different fact, which nobody can compare."""
+    """Add a notice for each new version of an erased record that may be a different fact."""
     for new in changes.fingerprints:
         if new.record not in record_ids or not new.essence or new.kind not in TYPES:
             continue
