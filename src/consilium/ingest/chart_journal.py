@@ -37,7 +37,7 @@ from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.matching.related_records import PATIENTS, RelatedRecords
 from consilium.ingest.outside_visits import attest_visit
 from consilium.ingest.payloads import Prepared
-from consilium.ingest.review.unresolved import hold_late_preliminaries, hold_unresolved
+from consilium.ingest.review.unresolved import hold_skipped_results, hold_unresolved
 from consilium.ingest.revisions import categories_of
 from consilium.ingest.validation.bundle import Entry
 from consilium.ingest.validation.source_versions import SourceVersion
@@ -198,9 +198,9 @@ class ChartJournal:
             await asyncio.to_thread(
                 hold_unresolved, self.database, job.source, job.patient, changes.unresolved
             )
-        if changes.late_preliminaries:
+        if changes.skipped_results:
             await asyncio.to_thread(
-                hold_late_preliminaries, self.database, job.source, job.patient, changes.late_preliminaries
+                hold_skipped_results, self.database, job.source, job.patient, changes.skipped_results
             )
         await self.note_care(
             job.patient, changes, job.run.writer if job.run else b"", is_queued=job.run is not None

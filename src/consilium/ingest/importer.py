@@ -35,6 +35,7 @@ from consilium.ingest.classification.table import Table, extended_table, network
 from consilium.ingest.consent.choices import is_denial, review_reason
 from consilium.ingest.driver import ImportDriver
 from consilium.ingest.matching.chart_changes import UnresolvedChange
+from consilium.ingest.matching.conflicts import KEPT_OUT
 from consilium.ingest.matching.corrected_details import CORRECTION_REPLACED, RECORD_REPLACED
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.reconciliation import chart_fingerprints, own_lines, read_own_record
@@ -236,7 +237,11 @@ def _unapplied_changes(notices: Sequence[UnresolvedChange]) -> list[str]:
     """Describe the changes that need a person, except an update that has replaced the result of `records correct`."""
     return [
         f"{notice.label}: "
-        + (notice.reason if notice.reason == CORRECTION_REPLACED else "no earlier record was changed")
+        + (
+            notice.reason
+            if notice.reason in (CORRECTION_REPLACED, KEPT_OUT)
+            else "no earlier record was changed"
+        )
         for notice in notices
         if notice.reason != RECORD_REPLACED
     ]

@@ -1,5 +1,7 @@
 """An erased record stays out of the chart, and staff learn if that may keep out a different fact."""
 
+from datetime import UTC, datetime
+
 import pytest
 
 from consilium.client.operations.charts import erasure
@@ -7,20 +9,23 @@ from consilium.client.session import Session
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest.matching.conflicts import KEPT_OUT
 from consilium.ingest.review.store import ReviewQueue
+from consilium.ingest.review.unresolved import KEPT_OUT_RESULT
 from tests.unit.ingest.correction_cases import adt, note, potassium
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.repair_fixtures import send
 from tests.unit.ingest.sources import Sources
 
 
-def allergy(hour, name):
-    return adt(hour, f"AL1|1|DA|99999^{name}^L|SV|Anaphylaxis")
+def allergies(hour, *names, reaction="Anaphylaxis"):
+    return adt(hour, *(f"AL1|{at}|DA|99999^{name}^L|SV|{reaction}" for at, name in enumerate(names, 1)))
 
 
-def diagnosis(hour, name):
-    return adt(hour, f"PV1|1|I{'|' * 17}V1\rDG1|1||99999^{name}^L")
+def diagnoses(hour, *names):
+    entries = (f"DG1|{at}||99999^{name}^L" for at, name in enumerate(names, 1))
+    return adt(hour, f"PV1|1|I{'|' * 17}V1", *entries)
 
 
+LISTS = {"AllergyIntolerance": allergies, "Condition": diagnoses}
 CASES = {
     "result": ("Observation", lambda hour: potassium(hour, 4.1), lambda hour: potassium(hour, 6.9)),
     "preliminary result": (
@@ -35,10 +40,9 @@ CASES = {
     ),
     "allergy": (
         "AllergyIntolerance",
-        lambda hour: allergy(hour, "Latex"),
-        lambda hour: allergy(hour, "Penicillin"),
+        lambda hour: adt(hour, "AL1|1|DA|99999^Latex^L|MI|Rash"),
+        lambda hour: allergies(hour, "Latex"),
     ),
-    "diagnosis": ("Condition", lambda hour: diagnosis(hour, "Gout"), lambda hour: diagnosis(hour, "Sepsis")),
     "note": ("DocumentReference", lambda hour: note(hour, "Continue."), lambda hour: note(hour, "Stop.")),
 }
 """The resource type, the message of the erased fact, and the message of another fact."""
@@ -57,8 +61,17 @@ async def facts(sources, kind):
     ]
 
 
-async def erase(sources, kind):
-    (line,) = await facts(sources, kind)
+async def names(sources, kind):
+    return sorted(name_of(resource) for _, resource in await sources.chart(kind) if "code" in resource)
+
+
+def name_of(resource):
+    return resource["code"]["coding"][0]["display"]
+
+
+async def erase(sources, kind, name=""):
+    named_lines = [line for line, resource in await sources.chart(kind) if name and name_of(resource) == name]
+    (line,) = named_lines or await facts(sources, kind)
     wallets, session = ManagedWallets(sources.database), sources.session
     wallet = wallets.open(wallets.of_account(sources.account()), str)
     patient = Session(session.rpc, session.genesis, wallet, clock_ms=lambda: session.clock_ms)
@@ -87,3 +100,49 @@ async def test_no_version_of_an_erased_result_returns(sources, resent_value):
     await erase(sources, "Observation")
     await send(sources, "mllp", potassium(3, resent_value))
     assert await sources.chart("Observation") == []
+
+
+@pytest.mark.parametrize("kind", LISTS)
+@pytest.mark.parametrize(
+    ("first_list", "later_lists"),
+    [("A", "BA BA AB"), ("A", "B BA"), ("BA", "AB ABC CBA"), ("AB", "BCA"), ("BA", "A AB")],
+)
+async def test_an_erased_entry_stays_out_wherever_its_list_has_it(sources, kind, first_list, later_lists):
+    await send(sources, "mllp", LISTS[kind](1, *first_list))
+    await erase(sources, kind, "A")
+    allergens = set(first_list)
+    for hour, later_list in enumerate(later_lists.split(), 2):
+        await send(sources, "mllp", LISTS[kind](hour, *later_list))
+        allergens.update(later_list)  # An omitted allergy stays in the chart.
+        expected = allergens if kind == "AllergyIntolerance" else set(later_list)
+        assert await names(sources, kind) == sorted(expected - {"A"}), later_list
+    assert notice_count(sources) == 0
+
+
+async def test_an_erased_allergy_stays_out_if_it_moves_and_changes(sources):
+    await send(sources, "file", allergies(1, "Latex"))
+    await erase(sources, "AllergyIntolerance")
+    await send(sources, "file", allergies(2, "Penicillin", "Latex", reaction="Rash"))
+    assert (await names(sources, "AllergyIntolerance"), notice_count(sources)) == (["Penicillin"], 1)
+
+
+@pytest.mark.parametrize("kind", LISTS)
+@pytest.mark.parametrize("lists", ["A BA BA", "AB BC CAB", "A AA BAA"])
+async def test_an_entry_that_moves_is_neither_doubled_nor_lost(sources, kind, lists):
+    for hour, entries in enumerate(lists.split(), 1):
+        await send(sources, "mllp", LISTS[kind](hour, *entries))
+    assert await names(sources, kind) == sorted(entries)
+
+
+@pytest.mark.parametrize(("flag", "held_values"), [("HH", ["6.9 mmol/L"]), ("N", [])])
+async def test_clinicians_see_a_critical_result_that_an_erasure_keeps_out(sources, flag, held_values):
+    def result(hour, value):
+        return potassium(hour, value, day=today).replace("mmol/L|||", f"mmol/L||{flag}|")
+
+    today = datetime.now(UTC).strftime("%Y%m%d")
+    await send(sources, "mllp", result(1, 6.5))
+    await erase(sources, "Observation")
+    await send(sources, "mllp", result(2, 6.5), result(3, 6.9), result(4, 6.9))
+    items = [item.description for item in ReviewQueue(sources.database).page()]
+    held = [held for item in items if item.message == KEPT_OUT_RESULT for held in item.results]
+    assert [held_result.value for held_result in held] == held_values

@@ -44,6 +44,16 @@ class UnresolvedChange(NamedTuple):
     reason: str
 
 
+class SkippedResult(NamedTuple):
+    """The JSON of a result that stays out of the chart, although it may be news.
+
+    It is either a preliminary result that followed the record `final_record`, or it has an erased record's identity.
+    """
+
+    raw: bytes
+    final_record: bytes = b""
+
+
 @dataclass(slots=True)
 class DeduplicationResult:
     """The changes to make in a chart, and counts of what was skipped.
@@ -54,7 +64,7 @@ class DeduplicationResult:
         withdrawn: The fingerprints of the final versions that must be written for withdrawn resources.
         copies: The new versions that must be made from earlier records.
         unresolved: The changes that a person must check.
-        late_preliminaries: The JSON of each preliminary result that followed a final one, with that one's record id.
+        skipped_results: The results that clinicians must see if they are critical.
         observed: Fingerprints that need no record: later times of known versions, and replaced groups.
         to_erase: Records that were withdrawn before, and that their source now says were entered in error.
         corrected: Maps each new version to the record that it replaces.
@@ -77,7 +87,7 @@ class DeduplicationResult:
     withdrawn: list[RecordFingerprint] = field(default_factory=list)
     copies: list[RecordCopy] = field(default_factory=list)
     unresolved: list[UnresolvedChange] = field(default_factory=list)
-    late_preliminaries: list[tuple[bytes, bytes]] = field(default_factory=list)
+    skipped_results: list[SkippedResult] = field(default_factory=list)
     observed: list[RecordFingerprint] = field(default_factory=list)
     to_erase: list[bytes] = field(default_factory=list)
     corrected: dict[bytes, bytes] = field(default_factory=dict)

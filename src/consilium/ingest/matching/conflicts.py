@@ -14,7 +14,7 @@ import uuid
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from consilium.ingest.matching.chart_changes import DeduplicationResult, UnresolvedChange
+from consilium.ingest.matching.chart_changes import DeduplicationResult, SkippedResult, UnresolvedChange
 from consilium.ingest.matching.corrected_details import since_senders_version
 from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, Stage
 from consilium.ingest.matching.ordering import supersedes
@@ -193,13 +193,15 @@ class Conflicts:
 
 def report_kept_out(changes: DeduplicationResult, record_ids: Collection[bytes]) -> None:
     """Add a notice for each new version of an erased record that may be a different fact."""
-    for new in changes.fingerprints:
+    for payload, new in zip(changes.payloads, changes.fingerprints, strict=True):
         if new.record not in record_ids or not new.essence or new.kind not in TYPES:
             continue
         if all(version.essence != new.essence for version in changes.history.get(new.record, ())):
             erased_id = changes.corrected[new.record]
             label = f"{new.kind} {erased_id.hex()}"
             changes.unresolved.append(UnresolvedChange(erased_id + new.essence, label, KEPT_OUT))
+            if new.kind in RESULTS:
+                changes.skipped_results.append(SkippedResult(bytes(payload.raw)))
 
 
 def sibling_id(reference: str, number: int) -> str:

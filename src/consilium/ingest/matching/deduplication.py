@@ -36,7 +36,7 @@ from consilium.ingest.matching.arrivals import (
     with_payload,
 )
 from consilium.ingest.matching.blood_pressures import HALF_RETRACTED, BloodPressures, Match
-from consilium.ingest.matching.chart_changes import DeduplicationResult
+from consilium.ingest.matching.chart_changes import DeduplicationResult, SkippedResult
 from consilium.ingest.matching.chart_editor import ChartEditor, empty_fingerprint, is_retracted
 from consilium.ingest.matching.conflicts import (
     BOTH_STAY,
@@ -53,6 +53,7 @@ from consilium.ingest.matching.fingerprints import (
     Stage,
     parse,
 )
+from consilium.ingest.matching.list_entries import ListEntries
 from consilium.ingest.matching.order_numbers import outdated_duplicates
 from consilium.ingest.matching.ordering import is_late_preliminary, supersedes
 from consilium.ingest.matching.record_index import RecordIndex, Versions, last_record
@@ -90,6 +91,7 @@ class RecordDeduplicator:
     ) -> None:
         self._editor = ChartEditor(fingerprinter, index, seed, contents or {})
         self._conflicts = Conflicts(fingerprinter, index, self._editor.resource)
+        self._lists = ListEntries(index, self._editor.resource)
         self._pressures = BloodPressures(fingerprinter, index, self._editor.content)
         self._halves: dict[_MessageKey, dict[bytes, str]] = {}
         """The systolic and diastolic pressures that each message has or retracts outside a panel, by their names."""
@@ -179,6 +181,7 @@ class RecordDeduplicator:
                 self._record_pressure(arrivals, position, pairs)
             else:
                 self._place(arrivals, position, pairs)
+                self._lists.note(arrival.new, arrivals[position].new.key)
                 self._record_or_skip(
                     self._instructions.with_latest_status(arrivals[position]), pairs.get(position)
                 )
@@ -395,7 +398,8 @@ class RecordDeduplicator:
             return self._editor.skip(arrival, newest_version)
         if not is_newer:
             if fingerprint.kind in RESULT_TYPES and is_late_preliminary(fingerprint, versions):
-                changes.late_preliminaries.append((bytes(arrival.payload.raw), newest_version.record))
+                raw = bytes(arrival.payload.raw)
+                changes.skipped_results.append(SkippedResult(raw, newest_version.record))
             return self._editor.skip(arrival, last_record(versions), is_older=True)
         return self._editor.add(arrival, versions)
 
@@ -507,12 +511,15 @@ class RecordDeduplicator:
         versions = pairs[position][0] if position in pairs else self._versions_of(arrival)
         paired = pairs[position][1] if position in pairs else None
         # A conversion of the same original, or a record that a faulty converter garbled, is not a different fact.
-        if not versions or (paired is not None and (paired.source == new.source or paired.successor)):
+        if paired is not None and (paired.source == new.source or paired.successor):
             return
         if self._is_replaced(new):
             return
-        family = self._conflicts.family(versions, new.key, new.reference)
-        placement = self._conflicts.place(
+        list_placement = self._lists.place(new, versions) if paired is None else None
+        if not versions and list_placement is None:
+            return
+        family = self._conflicts.family(versions, new.key, new.reference) if versions else []
+        placement = list_placement or self._conflicts.place(
             new, statements.statement_of(arrival.resource), arrival.version, family
         )
         for sibling in placement.also_replaces:
@@ -520,7 +527,8 @@ class RecordDeduplicator:
         if placement.versions is versions:
             return
         pairs.pop(position, None)
-        self._instructions.protected_resources.update(map(id, family))
+        if list_placement is None:
+            self._instructions.protected_resources.update(map(id, family))
         number = next(
             (at for at, member in enumerate(family, 1) if member is placement.versions), len(family) + 1
         )
@@ -746,6 +754,7 @@ def _restated(known_version: RecordFingerprint, repeated_version: RecordFingerpr
         key=repeated_version.key or known_version.key,
         group=repeated_version.group or known_version.group,
         series=repeated_version.series or known_version.series,
+        concept_names=known_version.concept_names or repeated_version.concept_names,
         source=repeated_version.source
         if repeated_version.key and repeated_version.source
         else known_version.source,

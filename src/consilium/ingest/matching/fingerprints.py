@@ -22,6 +22,7 @@ from consilium.ingest.readers.original import ORIGINAL_TITLE
 from consilium.ingest.validation.periods import moment
 from consilium.ingest.validation.sender_addresses import base_in
 from consilium.ingest.validation.source_versions import SourceVersion
+from consilium.ingest.validation.statements import ALLERGY, statement_of
 from consilium.ledger.crypto import Tag
 
 MARK_BYTES: Final = 16
@@ -31,6 +32,7 @@ _SECRET: Final = Tag("consilium/intake-records/1")
 _MARK: Final = Tag("consilium/intake-record/1")
 _SERVER_META_FIELDS: Final = ("lastUpdated", "versionId")
 _CONCEPTS: Final = ("code", "medicationCodeableConcept", "vaccineCode")
+_LISTED_TYPES: Final = (ALLERGY, "Condition")
 _sorted_encoder: Final = msgspec.json.Encoder(order="sorted")
 _exact_decoder: Final = msgspec.json.Decoder(float_hook=as_written)
 
@@ -89,6 +91,7 @@ class RecordFingerprint(NamedTuple):
         successor: The `name` of the resource that replaces this conversion by an earlier release.
         alias: The hash of `SourceVersion.alias`.
         alias_group: The hash of `SourceVersion.alias_group`.
+        concept_names: The concatenated hashes of `Statement.names`, for a converted allergy or diagnosis.
     """
 
     record: bytes
@@ -118,6 +121,7 @@ class RecordFingerprint(NamedTuple):
     successor: bytes = b""
     alias: bytes = b""
     alias_group: bytes = b""
+    concept_names: bytes = b""
 
     @property
     def sent_at(self) -> tuple[int, int]:
@@ -133,6 +137,15 @@ class RecordFingerprint(NamedTuple):
     def codes(self) -> set[bytes]:
         """The hashes of a converted resource's main code and its translations, which `concept` stores concatenated."""
         return set(_split(self.concept))
+
+    @property
+    def first_code(self) -> bytes:
+        """The hash of a converted resource's main code."""
+        return self.concept[:MARK_BYTES]
+
+    def shares_concept_name(self, other: RecordFingerprint) -> bool:
+        """Return whether two versions are known to be about the same allergen or diagnosis."""
+        return not set(_split(self.concept_names)).isdisjoint(_split(other.concept_names))
 
     @property
     def is_original(self) -> bool:
@@ -224,7 +237,9 @@ class Fingerprinter:
         """
         if fingerprint.is_original:
             return fingerprint
+        names = statement_of(resource).names if fingerprint.kind in _LISTED_TYPES else ()
         return fingerprint._replace(
+            concept_names=b"".join(self.mark("concept name", name) for name in names),
             source=source_hash,
             essence=fingerprint.essence or self.mark("essence", canonical_content(without_names(resource))),
             concept=b"".join(self.mark("concept", code) for code in _codes(resource)),

@@ -302,7 +302,7 @@ def _link_versions(
             fingerprint = (
                 fingerprint._replace(source=source)
                 if source
-                else fingerprint._replace(essence=b"", concept=b"")
+                else fingerprint._replace(essence=b"", concept=b"", concept_names=b"")
             )
         if fingerprint.source:
             # Only the original has the sender's timestamp, by which versions are ordered.

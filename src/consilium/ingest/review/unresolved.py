@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from consilium.database import Database
-from consilium.ingest.matching.chart_changes import UnresolvedChange
+from consilium.ingest.matching.chart_changes import SkippedResult, UnresolvedChange
 from consilium.ingest.review.items import (
     FILE,
     FINAL_RECORD,
@@ -22,6 +22,10 @@ from consilium.runtime.clock import wall_ms
 LATE_PRELIMINARY: Final = (
     "A preliminary result that is critical, or could be, arrived after the same result had become final or had been "
     "cancelled. It did not change the chart. Ask the sender which version is right, and then discard this item."
+)
+KEPT_OUT_RESULT: Final = (
+    "A result that is critical, or could be, has the identity of an erased record, so it is not in the chart. Check it "
+    "in the sender's system, and then discard this item."
 )
 
 
@@ -44,22 +48,22 @@ def hold_unresolved(
         queue.hold(notice, is_acknowledged=True)
 
 
-def hold_late_preliminaries(
-    database: Database, source: str, patient: bytes, preliminaries: Sequence[tuple[bytes, bytes]]
+def hold_skipped_results(
+    database: Database, source: str, patient: bytes, skipped_results: Sequence[SkippedResult]
 ) -> None:
     """Show clinicians the skipped results that need a person. This behaves like `hold_unresolved`."""
     from consilium.ingest.review.held_results import held_results  # Most imports need no converter.
 
-    for raw_result, final_record_id in preliminaries:
+    for raw_result, final_record_id in skipped_results:
         if results := held_results(raw_result, FILE, NOT_RECORDED, database.config, wall_ms()):
             notice = Finding(
                 b"late preliminary " + hashlib.sha256(patient + repr(results).encode()).digest(),
                 NOT_RECORDED,
                 source,
-                "A preliminary result",
+                "A preliminary result" if final_record_id else "A result",
                 NO_ORIGINAL,
                 b"",
-                message=LATE_PRELIMINARY,
+                message=LATE_PRELIMINARY if final_record_id else KEPT_OUT_RESULT,
                 accounts=[patient],
                 context={FINAL_RECORD: final_record_id.hex()},
                 results=results,

@@ -78,6 +78,12 @@ class Statement(NamedTuple):
         is_half = len(self.codes) == 1 and self.codes[0].startswith(_HALF)
         return self.codes[0].partition("|")[2] if is_half else ""
 
+    @property
+    def names(self) -> list[str]:
+        """The name and the specific codes. Two statements that share one of them mean the same thing."""
+        specific_codes = set(self.codes) - _CATCH_ALL_CODES
+        return [self.name, *sorted(code for code in specific_codes if code.startswith(_SPECIFIC_SYSTEMS))]
+
     def includes(self, other: Statement) -> bool:
         """Return whether this is a blood pressure with the value of the half `other`."""
         return bool(other.half) and other.codes[0] in self.codes
