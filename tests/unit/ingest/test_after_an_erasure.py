@@ -1,6 +1,7 @@
 """An erased record stays out of the chart, and staff learn if that may keep out a different fact."""
 
 from datetime import UTC, datetime
+from unittest.mock import patch
 
 import pytest
 
@@ -8,11 +9,12 @@ from consilium.client.operations.charts import erasure
 from consilium.client.session import Session
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest.matching.conflicts import KEPT_OUT
+from consilium.ingest.matching.tables import FINGERPRINTS, SUMMARIES
 from consilium.ingest.review.store import ReviewQueue
-from consilium.ingest.review.unresolved import KEPT_OUT_RESULT
-from tests.unit.ingest.correction_cases import adt, note, potassium
+from consilium.ingest.review.unresolved import KEPT_OUT_RESULT, KEPT_OUT_TITLE
+from tests.unit.ingest.correction_cases import adt, iam, note, potassium
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
-from tests.unit.ingest.repair_fixtures import send
+from tests.unit.ingest.repair_fixtures import repair, send
 from tests.unit.ingest.sources import Sources
 
 
@@ -105,7 +107,14 @@ async def test_no_version_of_an_erased_result_returns(sources, resent_value):
 @pytest.mark.parametrize("kind", LISTS)
 @pytest.mark.parametrize(
     ("first_list", "later_lists"),
-    [("A", "BA BA AB"), ("A", "B BA"), ("BA", "AB ABC CBA"), ("AB", "BCA"), ("BA", "A AB")],
+    [
+        ("A", "BA BA AB"),
+        ("A", "B A AB BA"),
+        ("BA", "AB ABC CBA"),
+        ("AB", "BCA"),
+        ("BA", "A AAB"),
+        ("ABC", "BC C"),
+    ],
 )
 async def test_an_erased_entry_stays_out_wherever_its_list_has_it(sources, kind, first_list, later_lists):
     await send(sources, "mllp", LISTS[kind](1, *first_list))
@@ -117,24 +126,66 @@ async def test_an_erased_entry_stays_out_wherever_its_list_has_it(sources, kind,
         expected = allergens if kind == "AllergyIntolerance" else set(later_list)
         assert await names(sources, kind) == sorted(expected - {"A"}), later_list
     assert notice_count(sources) == 0
+    await repair(sources)
+    assert await names(sources, kind) == sorted(expected - {"A"})
 
 
-async def test_an_erased_allergy_stays_out_if_it_moves_and_changes(sources):
-    await send(sources, "file", allergies(1, "Latex"))
+@pytest.mark.parametrize("later_lists", ["BA", "B A", "AB AB"])
+async def test_an_erased_allergy_stays_out_if_it_changes(sources, later_lists):
+    await send(sources, "file", allergies(1, "A"))
     await erase(sources, "AllergyIntolerance")
-    await send(sources, "file", allergies(2, "Penicillin", "Latex", reaction="Rash"))
-    assert (await names(sources, "AllergyIntolerance"), notice_count(sources)) == (["Penicillin"], 1)
+    for hour, later_list in enumerate(later_lists.split(), 2):
+        await send(sources, "file", allergies(hour, *later_list, reaction="Rash"))
+    assert (await names(sources, "AllergyIntolerance"), notice_count(sources)) == (["B"], 1)
 
 
 @pytest.mark.parametrize("kind", LISTS)
-@pytest.mark.parametrize("lists", ["A BA BA", "AB BC CAB", "A AA BAA"])
-async def test_an_entry_that_moves_is_neither_doubled_nor_lost(sources, kind, lists):
+async def test_an_erased_entry_stays_out_if_its_own_code_gets_another_name(sources, kind):
+    await send(sources, "mllp", LISTS[kind](1, "A").replace("99999", "B20"))
+    await erase(sources, kind)
+    await send(sources, "mllp", LISTS[kind](2, "A in other words").replace("99999", "B20"))
+    assert (await names(sources, kind), notice_count(sources)) == ([], 1)
+
+
+@pytest.mark.parametrize("kind", LISTS)
+async def test_an_erased_entry_from_an_earlier_release_stays_out_if_it_moves(sources, kind):
+    with patch("consilium.ingest.matching.fingerprints.LISTED_TYPES", ()):  # Those kept no hash of a name.
+        await send(sources, "mllp", LISTS[kind](1, "A"))
+    await erase(sources, kind)
+    await send(sources, "mllp", LISTS[kind](2, "B", "A"))
+    assert await names(sources, kind) == ["B"]
+
+
+async def test_a_sender_can_delete_an_allergy_beside_an_erased_one(sources):
+    await send(sources, "mllp", iam(1, "A"))
+    await erase(sources, "AllergyIntolerance")
+    await send(sources, "mllp", iam(2, "B"))
+    assert await names(sources, "AllergyIntolerance") == ["B"]
+    await send(sources, "mllp", iam(3, "B", "D"))
+    assert await names(sources, "AllergyIntolerance") == []
+
+
+@pytest.mark.parametrize("lists", ["AB B", "ABC BC", "ABC C"])
+async def test_a_diagnosis_stays_if_its_list_gets_shorter(sources, lists):
     for hour, entries in enumerate(lists.split(), 1):
-        await send(sources, "mllp", LISTS[kind](hour, *entries))
-    assert await names(sources, kind) == sorted(entries)
+        await send(sources, "mllp", diagnoses(hour, *entries))
+    assert await names(sources, "Condition") == sorted(entries)
 
 
-@pytest.mark.parametrize(("flag", "held_values"), [("HH", ["6.9 mmol/L"]), ("N", [])])
+@pytest.mark.parametrize("kind", LISTS)
+async def test_a_rebuilt_journal_knows_a_list(opened, kind):
+    async with opened() as hospital:
+        await send(Sources(hospital), "mllp", LISTS[kind](1, "A", "B"))
+        with hospital.database.write() as transaction:
+            transaction.execute(FINGERPRINTS.delete())
+            transaction.execute(SUMMARIES.delete())
+    async with opened() as hospital:
+        sources = Sources(hospital)
+        await send(sources, "mllp", LISTS[kind](2, "B", "A"))
+        assert await names(sources, kind) == ["A", "B"]
+
+
+@pytest.mark.parametrize(("flag", "held_values"), [("HH", [(KEPT_OUT_TITLE, "", True)]), ("N", [])])
 async def test_clinicians_see_a_critical_result_that_an_erasure_keeps_out(sources, flag, held_values):
     def result(hour, value):
         return potassium(hour, value, day=today).replace("mmol/L|||", f"mmol/L||{flag}|")
@@ -145,4 +196,4 @@ async def test_clinicians_see_a_critical_result_that_an_erasure_keeps_out(source
     await send(sources, "mllp", result(2, 6.5), result(3, 6.9), result(4, 6.9))
     items = [item.description for item in ReviewQueue(sources.database).page()]
     held = [held for item in items if item.message == KEPT_OUT_RESULT for held in item.results]
-    assert [held_result.value for held_result in held] == held_values
+    assert [(result.title, result.value, result.is_critical) for result in held] == held_values

@@ -47,11 +47,14 @@ class UnresolvedChange(NamedTuple):
 class SkippedResult(NamedTuple):
     """The JSON of a result that stays out of the chart, although it may be news.
 
-    It is either a preliminary result that followed the record `final_record`, or it has an erased record's identity.
+    Attributes:
+        final_record: The final result, if this is a preliminary one that arrived after it.
+        essence: The keyed hash of its content, if it has an erased record's identity.
     """
 
     raw: bytes
     final_record: bytes = b""
+    essence: bytes = b""
 
 
 @dataclass(slots=True)

@@ -130,6 +130,14 @@ class Conflicts:
             for versions in self._with_list_members(family)
             if (stored := self._statement(versions)) is None or not stored.conflicts_with(statement)
         ]
+        if (
+            is_allergy and statement.name
+        ):  # An erased allergy conflicts with nothing, but a match by name is better.
+            matches = [
+                versions
+                for versions in matches
+                if (self._statement(versions) or Statement()).name == statement.name
+            ] or matches
         if len(active := [versions for versions in matches if _is_active(versions[-1])]) <= 1 and matches:
             return active or matches[:1]
         return [] if version.is_guess or is_allergy else list(family)
@@ -201,7 +209,7 @@ def report_kept_out(changes: DeduplicationResult, record_ids: Collection[bytes])
             label = f"{new.kind} {erased_id.hex()}"
             changes.unresolved.append(UnresolvedChange(erased_id + new.essence, label, KEPT_OUT))
             if new.kind in RESULTS:
-                changes.skipped_results.append(SkippedResult(bytes(payload.raw)))
+                changes.skipped_results.append(SkippedResult(bytes(payload.raw), essence=new.essence))
 
 
 def sibling_id(reference: str, number: int) -> str:

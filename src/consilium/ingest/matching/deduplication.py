@@ -91,7 +91,7 @@ class RecordDeduplicator:
     ) -> None:
         self._editor = ChartEditor(fingerprinter, index, seed, contents or {})
         self._conflicts = Conflicts(fingerprinter, index, self._editor.resource)
-        self._lists = ListEntries(index, self._editor.resource)
+        self._lists = ListEntries(index, self._editor)
         self._pressures = BloodPressures(fingerprinter, index, self._editor.content)
         self._halves: dict[_MessageKey, dict[bytes, str]] = {}
         """The systolic and diastolic pressures that each message has or retracts outside a panel, by their names."""
@@ -157,6 +157,7 @@ class RecordDeduplicator:
         pairs, reports = conversion_pairs(self._index, arrivals), []
         moved_pairs = moved_copies.pairs(self._index, arrivals, self._editor.resource)
         self._note_halves(arrivals, deletions)
+        self._lists.expect(arrival.new for arrival in arrivals)
         is_report_batch = (
             any(entry.is_in_report for entry in entries)
             if self._seed
@@ -399,7 +400,7 @@ class RecordDeduplicator:
         if not is_newer:
             if fingerprint.kind in RESULT_TYPES and is_late_preliminary(fingerprint, versions):
                 raw = bytes(arrival.payload.raw)
-                changes.skipped_results.append(SkippedResult(raw, newest_version.record))
+                changes.skipped_results.append(SkippedResult(raw, final_record=newest_version.record))
             return self._editor.skip(arrival, last_record(versions), is_older=True)
         return self._editor.add(arrival, versions)
 
@@ -515,7 +516,7 @@ class RecordDeduplicator:
             return
         if self._is_replaced(new):
             return
-        list_placement = self._lists.place(new, versions) if paired is None else None
+        list_placement = self._lists.place(arrival, versions) if paired is None else None
         if not versions and list_placement is None:
             return
         family = self._conflicts.family(versions, new.key, new.reference) if versions else []

@@ -22,7 +22,7 @@ from consilium.ingest.readers.original import ORIGINAL_TITLE
 from consilium.ingest.validation.periods import moment
 from consilium.ingest.validation.sender_addresses import base_in
 from consilium.ingest.validation.source_versions import SourceVersion
-from consilium.ingest.validation.statements import ALLERGY, statement_of
+from consilium.ingest.validation.statements import LISTED_TYPES, statement_of
 from consilium.ledger.crypto import Tag
 
 MARK_BYTES: Final = 16
@@ -32,7 +32,6 @@ _SECRET: Final = Tag("consilium/intake-records/1")
 _MARK: Final = Tag("consilium/intake-record/1")
 _SERVER_META_FIELDS: Final = ("lastUpdated", "versionId")
 _CONCEPTS: Final = ("code", "medicationCodeableConcept", "vaccineCode")
-_LISTED_TYPES: Final = (ALLERGY, "Condition")
 _sorted_encoder: Final = msgspec.json.Encoder(order="sorted")
 _exact_decoder: Final = msgspec.json.Decoder(float_hook=as_written)
 
@@ -237,7 +236,7 @@ class Fingerprinter:
         """
         if fingerprint.is_original:
             return fingerprint
-        names = statement_of(resource).names if fingerprint.kind in _LISTED_TYPES else ()
+        names = statement_of(resource).names if fingerprint.kind in LISTED_TYPES else ()
         return fingerprint._replace(
             concept_names=b"".join(self.mark("concept name", name) for name in names),
             source=source_hash,

@@ -7,47 +7,68 @@ hash of its name still finds it, even if the patient has erased its content.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Iterable
+from typing import NamedTuple
 
+from consilium.ingest.matching.arrivals import Arrival
+from consilium.ingest.matching.chart_editor import ChartEditor
 from consilium.ingest.matching.conflicts import Placement
 from consilium.ingest.matching.corrected_details import since_senders_version
 from consilium.ingest.matching.fingerprints import RecordFingerprint, Stage
 from consilium.ingest.matching.record_index import RecordIndex, Versions
+from consilium.ingest.matching.retimed_corrections import last_stated
+from consilium.ingest.validation.statements import ALLERGY, statement_of
+
+
+class _Member(NamedTuple):
+    """A resource of a list, and what its sender last stated about it."""
+
+    versions: Versions
+    stated: RecordFingerprint
 
 
 class ListEntries:
-    """Places the list entries of one batch. `read` returns a version's content, or None if it is unavailable."""
+    """Places the list entries of one batch."""
 
-    def __init__(
-        self, index: RecordIndex, read: Callable[[RecordFingerprint], Mapping[str, Any] | None]
-    ) -> None:
+    def __init__(self, index: RecordIndex, editor: ChartEditor) -> None:
         self._index = index
-        self._read = read
+        self._editor = editor
+        self._neighbours: dict[tuple[object, ...], list[RecordFingerprint]] = {}
+        """The entries of each message that share a code."""
         self._taken_keys: dict[tuple[object, ...], dict[bytes, bytes]] = {}
         """For each message and code, this maps the key of a resource to the key of the entry that continues it."""
 
-    def place(self, new: RecordFingerprint, versions: Versions) -> Placement | None:
-        """Return the place of an entry that must not continue `versions`, which have its key, or else None."""
-        if not _is_entry(new):
+    def expect(self, incoming: Iterable[RecordFingerprint]) -> None:
+        """Note a batch's resources before any of them is placed."""
+        for new in filter(_is_entry, incoming):
+            self._neighbours.setdefault(_message_and_code(new), []).append(new)
+
+    def place(self, arrival: Arrival, versions: Versions) -> Placement | None:
+        """Return the place of an entry whose key belongs to `versions`, or None if its list does not decide that."""
+        if not _is_entry(new := arrival.new):
             return None
-        neighbours = self._taken_keys.get(_message_and_code(new), {})
-        taken_keys = {key for key, entry_key in neighbours.items() if entry_key != new.key}
-        stated = _stated(new, versions)
+        taken_keys = {
+            key
+            for key, entry_key in self._taken_keys.get(_message_and_code(new), {}).items()
+            if entry_key != new.key
+        }
         is_taken = bool(versions) and versions[-1].key in taken_keys
-        is_settled = (not is_taken and _is_same(new, stated)) if stated else not taken_keys
-        if is_settled:
+        stated = _stated(new, versions)
+        if stated and stated.essence == new.essence and not is_taken:
+            return Placement(versions)
+        members = self._members(new) if stated or taken_keys else []
+        # A diagnosis list replaces all of its entries, so their positions matter only beside an erased one.
+        if new.kind != ALLERGY and not any(self._is_erased(member.versions) for member in members):
             return None
-        matches = [
-            (member, stored)
-            for member in self._index.resources
-            if member and member[-1].group == new.group and member[-1].key not in taken_keys
-            if (stored := _stated(new, member)) and not stored.marks and stored.codes & new.codes
-            if _is_same(new, stored)
-        ]
-        if matches:
-            return Placement(max(matches, key=lambda match: match[1].essence == new.essence)[0])
-        if is_taken or (stated and stated.concept_names and self._read(stated) is None):
+        matches = [member for member in members if _is_same(new, member.stated)]
+        if free := [member for member in matches if member.versions[-1].key not in taken_keys]:
+            best = max(
+                free, key=lambda member: (member.stated.essence == new.essence, member.versions is versions)
+            )
+            return Placement(best.versions)
+        if erased := [member for member in matches if self._is_erased(member.versions)]:
+            return Placement(erased[0].versions)
+        if is_taken or (stated and self._is_erased(versions) and self._differs(arrival, stated, members)):
             return Placement([])
         return None
 
@@ -55,6 +76,39 @@ class ListEntries:
         """Remember the resource that an entry continues, so that no other entry of its message replaces it."""
         if _is_entry(new):
             self._taken_keys.setdefault(_message_and_code(new), {})[placed_key] = new.key
+
+    def _members(self, new: RecordFingerprint) -> list[_Member]:
+        """Return the resources of an entry's list that have its code and no number."""
+        return [
+            _Member(versions, stated)
+            for versions in self._index.resources
+            if versions and versions[-1].group == new.group
+            if (stated := _stated(new, versions)) and not stated.marks and stated.codes & new.codes
+        ]
+
+    def _is_erased(self, versions: Versions) -> bool:
+        """Return whether a resource had no readable content before this batch."""
+        stored = last_stated(
+            [
+                version
+                for version in versions
+                if version.record and version.record not in self._editor.added_ids
+            ]
+        )
+        return stored is not None and self._editor.content(stored) is None
+
+    def _differs(self, arrival: Arrival, erased: RecordFingerprint, members: list[_Member]) -> bool:
+        """Return whether an entry is another fact than the erased one, and not just a new wording of it."""
+        neighbours = self._neighbours.get(_message_and_code(arrival.new), [])
+        if any(_is_same(neighbour, erased) for neighbour in neighbours):
+            return True
+        has_several_meanings = any(
+            len({entry.concept_names for entry in entries} - {b""}) > 1
+            for entries in (neighbours, [member.stated for member in members])
+        )
+        return bool(erased.concept_names) and (
+            has_several_meanings or statement_of(arrival.resource).has_catch_all_code
+        )
 
 
 def _is_entry(new: RecordFingerprint) -> bool:

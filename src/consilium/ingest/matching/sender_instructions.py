@@ -208,6 +208,8 @@ class SenderInstructions:
             withdrawal=Withdrawal.ERASED if deletion.is_error else Withdrawal.WITHDRAWN,
         )
         if versions := self.deleted_versions(deletion):
+            if self._has_only_moved(deletion, versions):
+                return
             targets = self.retracted_resources(deletion, versions)
             if not targets:
                 self._editor.report(
@@ -222,6 +224,17 @@ class SenderInstructions:
             )
         elif withdrawal.sent_ms:
             self._editor.observe(withdrawal._replace(updated_ms=withdrawal.sent_ms))
+
+    def _has_only_moved(self, deletion: Deletion, versions: Versions) -> bool:
+        """Return whether a deletion names a position that a diagnosis list no longer has, but not its diagnosis."""
+        version = deletion.version or UNVERSIONED
+        return (
+            versions[-1].kind == "Condition"
+            and bool(versions[-1].group and version.sent_ms)
+            and not (version.key or deletion.is_error)
+            and id(versions) in self._editor.batch_resources
+            and versions[-1].sent_at >= (version.sent_ms, version.message_ms)
+        )
 
     def retracted_resources(self, deletion: Deletion, versions: Versions) -> list[Versions]:
         """Return those of a resource and its siblings that a deletion means."""

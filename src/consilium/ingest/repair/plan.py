@@ -37,7 +37,7 @@ from consilium.ingest.readers.reference_names import references_in
 from consilium.ingest.repair.replay import Replay
 from consilium.ingest.validation.partial_updates import DEATH, completed
 from consilium.ingest.validation.source_versions import SUPERSEDED
-from consilium.ingest.validation.statements import ALLERGY, names_no_allergen
+from consilium.ingest.validation.statements import ALLERGY, LISTED_TYPES, names_no_allergen
 
 Action = Literal["add", "correct", "restore", "withdraw"]
 _CONCEPTS: Final = ("code", "medicationCodeableConcept", "vaccineCode", "type")
@@ -111,6 +111,13 @@ class RepairPlanner:
         self._sources = {source for source, _ in replay.converted_types}
         self._new_names: dict[str, str] = {}
         self._pressures = PressureCodes(fingerprinter)
+        self._erased_entries = {
+            (version.group, version.first_code)
+            for record_id in erased_ids
+            for version in index.find(record_id)
+            if version.kind in LISTED_TYPES and version.group and version.content and not version.marks
+        }
+        """The list and code of each erased entry. The replay lacks it, and so gives its neighbours other keys."""
         self._has_unknown_erasure = any(
             not any(version.kind for version in index.find(record_id)) for record_id in erased_ids
         )
@@ -134,7 +141,8 @@ class RepairPlanner:
         blocked_references = {
             fingerprint.reference
             for position, fingerprint in enumerate(expected)
-            if position not in matches and self._may_repeat(fingerprint, settled_resources)
+            if (position not in matches and self._may_repeat(fingerprint, settled_resources))
+            or (fingerprint.group, fingerprint.first_code) in self._erased_entries
         }
         # A stored half stays as it is if its partner has been corrected or erased, because the panel would undo that.
         settled_times = {
@@ -279,6 +287,8 @@ class RepairPlanner:
     def _is_obsolete(self, version: RecordFingerprint) -> bool:
         """Return whether a record without a counterpart is wrong. It is not if the converter can no longer read it."""
         if version.kind == "Patient" or version.stage is Stage.RETRACTED:
+            return False
+        if (version.group, version.first_code) in self._erased_entries:
             return False
         if self._replay.index.find(version.key, version.name, version.successor):
             return True  # The replay has withdrawn it, or has a resource that replaces it.

@@ -20,6 +20,7 @@ from consilium.formats.us_core import blood_pressure, vital_signs
 from consilium.formats.us_core.profiles import is_social_history
 
 ALLERGY: Final = "AllergyIntolerance"
+LISTED_TYPES: Final = (ALLERGY, "Condition")
 RESULTS: Final = frozenset({"Observation", "DiagnosticReport"})
 _CONCEPTS: Final = {
     **dict.fromkeys((ALLERGY, "Condition", "Procedure", "ServiceRequest"), "code"),
@@ -48,6 +49,9 @@ _CATCH_ALL_CODES: Final = frozenset(
     for code in ("419199007", "416098002", "414285001", "609328004", "105590001", "410942007", "74964007")
 )
 """SNOMED CT's codes for an allergy or a substance in general, and for "other"."""
+_LOCAL_CATCH_ALL: Final = re.compile(
+    r"9{3,}|0+|oth(?:er)?|misc|unk(?:nown)?|(?:free[ _-]?)?text", re.IGNORECASE
+)
 _NO_INFORMATION: Final = re.compile(
     r"(?:(?:patient |pt )?(?:allerg\w+(?: status| history| information)?[ :,-]+)?"
     r"(?:unknown|unk|uto|uta|unobtainable|unavailable|no information(?: available)?|unbekannt"
@@ -83,6 +87,14 @@ class Statement(NamedTuple):
         """The name and the specific codes. Two statements that share one of them mean the same thing."""
         specific_codes = set(self.codes) - _CATCH_ALL_CODES
         return [self.name, *sorted(code for code in specific_codes if code.startswith(_SPECIFIC_SYSTEMS))]
+
+    @property
+    def has_catch_all_code(self) -> bool:
+        """Whether a code evidently stands for anything that the sender cannot code."""
+        return any(
+            code in _CATCH_ALL_CODES or _LOCAL_CATCH_ALL.fullmatch(code.partition("|")[2])
+            for code in self.codes
+        )
 
     def includes(self, other: Statement) -> bool:
         """Return whether this is a blood pressure with the value of the half `other`."""
