@@ -1,7 +1,6 @@
 """An erased record stays out of the chart, and staff learn if that may keep out a different fact."""
 
 from datetime import UTC, datetime
-from unittest.mock import patch
 
 import pytest
 
@@ -9,25 +8,14 @@ from consilium.client.operations.charts import erasure
 from consilium.client.session import Session
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest.matching.conflicts import KEPT_OUT
-from consilium.ingest.matching.tables import FINGERPRINTS, SUMMARIES
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ingest.review.unresolved import KEPT_OUT_RESULT, KEPT_OUT_TITLE
 from tests.unit.ingest.correction_cases import adt, iam, note, potassium
+from tests.unit.ingest.list_fixtures import LISTS, allergies, earlier_release, name_of, names
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.repair_fixtures import repair, send
 from tests.unit.ingest.sources import Sources
 
-
-def allergies(hour, *names, reaction="Anaphylaxis"):
-    return adt(hour, *(f"AL1|{at}|DA|99999^{name}^L|SV|{reaction}" for at, name in enumerate(names, 1)))
-
-
-def diagnoses(hour, *names):
-    entries = (f"DG1|{at}||99999^{name}^L" for at, name in enumerate(names, 1))
-    return adt(hour, f"PV1|1|I{'|' * 17}V1", *entries)
-
-
-LISTS = {"AllergyIntolerance": allergies, "Condition": diagnoses}
 CASES = {
     "result": ("Observation", lambda hour: potassium(hour, 4.1), lambda hour: potassium(hour, 6.9)),
     "preliminary result": (
@@ -61,14 +49,6 @@ async def facts(sources, kind):
     return [
         line for line, resource in await sources.chart(kind) if "hl7-v2" not in str(resource.get("content"))
     ]
-
-
-async def names(sources, kind):
-    return sorted(name_of(resource) for _, resource in await sources.chart(kind) if "code" in resource)
-
-
-def name_of(resource):
-    return resource["code"]["coding"][0]["display"]
 
 
 async def erase(sources, kind, name=""):
@@ -149,7 +129,7 @@ async def test_an_erased_entry_stays_out_if_its_own_code_gets_another_name(sourc
 
 @pytest.mark.parametrize("kind", LISTS)
 async def test_an_erased_entry_from_an_earlier_release_stays_out_if_it_moves(sources, kind):
-    with patch("consilium.ingest.matching.fingerprints.LISTED_TYPES", ()):  # Those kept no hash of a name.
+    with earlier_release():
         await send(sources, "mllp", LISTS[kind](1, "A"))
     await erase(sources, kind)
     await send(sources, "mllp", LISTS[kind](2, "B", "A"))
@@ -163,26 +143,6 @@ async def test_a_sender_can_delete_an_allergy_beside_an_erased_one(sources):
     assert await names(sources, "AllergyIntolerance") == ["B"]
     await send(sources, "mllp", iam(3, "B", "D"))
     assert await names(sources, "AllergyIntolerance") == []
-
-
-@pytest.mark.parametrize("lists", ["AB B", "ABC BC", "ABC C"])
-async def test_a_diagnosis_stays_if_its_list_gets_shorter(sources, lists):
-    for hour, entries in enumerate(lists.split(), 1):
-        await send(sources, "mllp", diagnoses(hour, *entries))
-    assert await names(sources, "Condition") == sorted(entries)
-
-
-@pytest.mark.parametrize("kind", LISTS)
-async def test_a_rebuilt_journal_knows_a_list(opened, kind):
-    async with opened() as hospital:
-        await send(Sources(hospital), "mllp", LISTS[kind](1, "A", "B"))
-        with hospital.database.write() as transaction:
-            transaction.execute(FINGERPRINTS.delete())
-            transaction.execute(SUMMARIES.delete())
-    async with opened() as hospital:
-        sources = Sources(hospital)
-        await send(sources, "mllp", LISTS[kind](2, "B", "A"))
-        assert await names(sources, kind) == ["A", "B"]
 
 
 @pytest.mark.parametrize(("flag", "held_values"), [("HH", [(KEPT_OUT_TITLE, "", True)]), ("N", [])])

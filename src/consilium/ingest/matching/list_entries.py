@@ -57,10 +57,10 @@ class ListEntries:
         if stated and stated.essence == new.essence and not is_taken:
             return Placement(versions)
         members = self._members(new) if stated or taken_keys else []
-        # A diagnosis list replaces all of its entries, so their positions matter only beside an erased one.
+        # A diagnosis list replaces all of its entries, so their positions matter only if one is erased.
         if new.kind != ALLERGY and not any(self._is_erased(member.versions) for member in members):
             return None
-        matches = [member for member in members if _is_same(new, member.stated)]
+        matches = [member for member in members if self._states(member.stated, arrival)]
         if free := [member for member in matches if member.versions[-1].key not in taken_keys]:
             best = max(
                 free, key=lambda member: (member.stated.essence == new.essence, member.versions is versions)
@@ -70,6 +70,8 @@ class ListEntries:
             return Placement(erased[0].versions)
         if is_taken or (stated and self._is_erased(versions) and self._differs(arrival, stated, members)):
             return Placement([])
+        if versions and matches and all(member.stated.essence != new.essence for member in matches):
+            return Placement([])  # The list has this name twice, such as with two reactions.
         return None
 
     def note(self, new: RecordFingerprint, placed_key: bytes) -> None:
@@ -85,6 +87,13 @@ class ListEntries:
             if versions and versions[-1].group == new.group
             if (stated := _stated(new, versions)) and not stated.marks and stated.codes & new.codes
         ]
+
+    def _states(self, stored: RecordFingerprint, arrival: Arrival) -> bool:
+        """Return whether a version is about the same allergen or diagnosis as an entry."""
+        if stored.concept_names or (resource := self._editor.resource(stored)) is None:
+            return _is_same(arrival.new, stored)
+        # An earlier release kept no hash of the name.
+        return bool({*statement_of(resource).names} & {*statement_of(arrival.resource).names} - {""})
 
     def _is_erased(self, versions: Versions) -> bool:
         """Return whether a resource had no readable content before this batch."""

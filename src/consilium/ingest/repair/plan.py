@@ -6,6 +6,7 @@ leaves alone whatever a person or a FHIR client has corrected since, and whateve
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, Literal, NamedTuple
@@ -37,7 +38,7 @@ from consilium.ingest.readers.reference_names import references_in
 from consilium.ingest.repair.replay import Replay
 from consilium.ingest.validation.partial_updates import DEATH, completed
 from consilium.ingest.validation.source_versions import SUPERSEDED
-from consilium.ingest.validation.statements import ALLERGY, LISTED_TYPES, names_no_allergen
+from consilium.ingest.validation.statements import ALLERGY, LISTED_TYPES, names_no_allergen, statement_of
 
 Action = Literal["add", "correct", "restore", "withdraw"]
 _CONCEPTS: Final = ("code", "medicationCodeableConcept", "vaccineCode", "type")
@@ -111,13 +112,13 @@ class RepairPlanner:
         self._sources = {source for source, _ in replay.converted_types}
         self._new_names: dict[str, str] = {}
         self._pressures = PressureCodes(fingerprinter)
-        self._erased_entries = {
+        self._uncertain_entries = {
             (version.group, version.first_code)
             for record_id in erased_ids
             for version in index.find(record_id)
             if version.kind in LISTED_TYPES and version.group and version.content and not version.marks
         }
-        """The list and code of each erased entry. The replay lacks it, and so gives its neighbours other keys."""
+        """The lists and codes whose entries may have other keys in the replay, such as after an erasure."""
         self._has_unknown_erasure = any(
             not any(version.kind for version in index.find(record_id)) for record_id in erased_ids
         )
@@ -130,6 +131,7 @@ class RepairPlanner:
             if versions and versions[-1].record in self._replay.payloads and not versions[-1].is_original
         ]
         matches = self._match(expected)
+        self._note_moved_allergies(expected, matches)
         restored_ids = {
             id(versions) for at, versions in matches.items() if self._was_omitted(expected[at], versions)
         }
@@ -142,7 +144,7 @@ class RepairPlanner:
             fingerprint.reference
             for position, fingerprint in enumerate(expected)
             if (position not in matches and self._may_repeat(fingerprint, settled_resources))
-            or (fingerprint.group, fingerprint.first_code) in self._erased_entries
+            or (fingerprint.group, fingerprint.first_code) in self._uncertain_entries
         }
         # A stored half stays as it is if its partner has been corrected or erased, because the panel would undo that.
         settled_times = {
@@ -229,6 +231,20 @@ class RepairPlanner:
             matches[position] = self._index.find(version.record)
         return matches
 
+    def _note_moved_allergies(
+        self, expected: list[RecordFingerprint], matches: Mapping[int, Versions]
+    ) -> None:
+        """Protect the allergies that share a code, if the replay has given the key of one to another."""
+        counts = Counter(
+            (new.group, new.first_code) for new in expected if new.kind == ALLERGY and not new.marks
+        )
+        for position, versions in matches.items():
+            new, own_record = expected[position], self._stored.get(versions[-1].record)
+            if own_record is not None and counts[new.group, new.first_code] > 1:
+                replayed = statement_of(parse(self._replay.payloads[new.record].raw))
+                if statement_of(own_record.resource).conflicts_with(replayed):
+                    self._uncertain_entries.add((new.group, new.first_code))
+
     def _compare(self, plan: RepairPlan, fingerprint: RecordFingerprint, versions: Versions) -> None:
         payload, newest = self._replay.payloads[fingerprint.record], versions[-1]
         own_record = self._stored.get(newest.record)
@@ -288,7 +304,7 @@ class RepairPlanner:
         """Return whether a record without a counterpart is wrong. It is not if the converter can no longer read it."""
         if version.kind == "Patient" or version.stage is Stage.RETRACTED:
             return False
-        if (version.group, version.first_code) in self._erased_entries:
+        if (version.group, version.first_code) in self._uncertain_entries:
             return False
         if self._replay.index.find(version.key, version.name, version.successor):
             return True  # The replay has withdrawn it, or has a resource that replaces it.

@@ -198,10 +198,7 @@ class _Message:
             reference: self._version(reference, resource)
             for reference, resource in resources_by_reference.items()
         }
-        retracted_topics, deleted_diagnoses = (
-            retractions.retracted_topics(self._message),
-            retractions.deleted_diagnoses(self._message),
-        )
+        retracted_topics = retractions.retracted_topics(self._message)
         erroneous_references = {
             reference
             for reference, resource in resources_by_reference.items()
@@ -210,8 +207,7 @@ class _Message:
         removed_references = {
             reference
             for reference in resources_by_reference
-            if self._keys_by_reference[reference] in deleted_diagnoses
-            or self._keys_by_reference[reference].topic in retracted_topics
+            if self._keys_by_reference[reference].topic in retracted_topics
         }
         active_references = resources_by_reference.keys() - erroneous_references - removed_references
         # If any of a topic's keys says that the message carries the whole topic, that key is the last one.

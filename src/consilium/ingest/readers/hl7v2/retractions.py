@@ -95,15 +95,5 @@ def repeats_allergies(message: ParsedMessage) -> bool:
     return message.kind == "ADT" and any(al1.has_content(al1.source(3)) for al1 in message.all("AL1"))
 
 
-def deleted_diagnoses(message: ParsedMessage) -> set[ResourceKey]:
-    """Return the diagnoses that the message marks for deletion."""
-    visit_key = _visit_key(message)
-    return {
-        identity.list_member(dg1, visit_key, message.application)
-        for dg1 in message.all("DG1")
-        if dg1.text(21).upper() == "D"
-    }
-
-
 def _visit_key(message: ParsedMessage) -> KeyParts:
     return identity.visit(list(message.segments))
