@@ -60,7 +60,7 @@ class ListEntries:
         # A diagnosis list replaces all of its entries, so their positions matter only if one is erased.
         if new.kind != ALLERGY and not any(self._is_erased(member.versions) for member in members):
             return None
-        matches = [member for member in members if self._states(member.stated, arrival)]
+        matches = [member for member in members if self._is_about(member, arrival)]
         if free := [member for member in matches if member.versions[-1].key not in taken_keys]:
             best = max(
                 free, key=lambda member: (member.stated.essence == new.essence, member.versions is versions)
@@ -88,12 +88,16 @@ class ListEntries:
             if (stated := _stated(new, versions)) and not stated.marks and stated.codes & new.codes
         ]
 
-    def _states(self, stored: RecordFingerprint, arrival: Arrival) -> bool:
-        """Return whether a version is about the same allergen or diagnosis as an entry."""
-        if stored.concept_names or (resource := self._editor.resource(stored)) is None:
-            return _is_same(arrival.new, stored)
-        # An earlier release kept no hash of the name.
-        return bool({*statement_of(resource).names} & {*statement_of(arrival.resource).names} - {""})
+    def _is_about(self, member: _Member, arrival: Arrival) -> bool:
+        """Return whether a resource is about the same allergen or diagnosis as an entry."""
+        new, stated = arrival.new, member.stated
+        if new.essence == stated.essence:
+            return True
+        # Staff may have corrected the allergen, and an earlier release kept no hash of its name.
+        newest = last_stated(member.versions) or stated
+        if (newest is not stated or not stated.concept_names) and (resource := self._editor.resource(newest)):
+            return bool({*statement_of(resource).names} & {*statement_of(arrival.resource).names} - {""})
+        return new.shares_concept_name(stated)
 
     def _is_erased(self, versions: Versions) -> bool:
         """Return whether a resource had no readable content before this batch."""

@@ -114,8 +114,9 @@ class RepairPlanner:
         self._pressures = PressureCodes(fingerprinter)
         self._uncertain_entries = {
             (version.group, version.first_code)
-            for record_id in erased_ids
-            for version in index.find(record_id)
+            for versions in self._resources
+            if (newest := last_record(versions)) and newest.record in erased_ids
+            for version in versions
             if version.kind in LISTED_TYPES and version.group and version.content and not version.marks
         }
         """The lists and codes whose entries may have other keys in the replay, such as after an erasure."""
