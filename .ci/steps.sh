@@ -93,9 +93,12 @@ readme_commands() {
   step scripts/test --strict-skips
 }
 
-checks_and_safety() {
+checks() {
   step scripts/check
   step scripts/site
+}
+
+safety_tier() {
   step scripts/test --safety --strict-skips
 }
 

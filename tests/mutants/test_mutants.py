@@ -169,6 +169,7 @@ def test_a_mutant_that_fails_a_test_is_killed(ground: Ground, monkeypatch: pytes
 
 
 @pytest.mark.integration
+@pytest.mark.extended
 def test_a_mutant_that_passes_the_tests_survives(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         mutation, "suites_for", lambda file: pytest_of("test_no_timer_runs_while_the_host_commits")

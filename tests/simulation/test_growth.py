@@ -27,6 +27,7 @@ CASES = (
 )
 
 
+@pytest.mark.extended
 def test_growth_schedules_have_no_violation_and_cover_every_case():
     outcomes = [*(run_growth(seed, 4) for seed in range(1, 31)), run_growth(1, 7), run_growth(100, 4)]
     assert [(outcome.command, outcome.violation) for outcome in outcomes if outcome.violation] == []
@@ -35,6 +36,7 @@ def test_growth_schedules_have_no_violation_and_cover_every_case():
     assert run_growth(3, 4).trace == outcomes[2].trace
 
 
+@pytest.mark.extended
 def test_blocks_that_a_recovery_discarded_stop_no_recovered_node():
     outcomes = [RecoverySchedule(seed, 4, GrowingHost).run() for seed in range(1, 6)]
     assert [outcome.violation for outcome in outcomes] == [None] * 5

@@ -53,6 +53,7 @@ class EchoingHost(Host):
         super().deliver(source, from_life, life, packet)
 
 
+@pytest.mark.extended
 def test_a_consensus_schedule_fails_only_if_hosts_keep_answering_each_other():
     assert QuietSchedule(1, 4).run().violation is None
     assert "TIP messages" in QuietSchedule(1, 4, EchoingHost).run().violation

@@ -140,6 +140,7 @@ def test_displayed_values_of_generated_charts_match_their_fhir_resources(run_nod
     assert min(counts[name] for name in ("values", "dosages", "statuses")) > 0
 
 
+@pytest.mark.extended
 def test_displayed_values_of_real_charts_match_their_fhir_resources(run_node, test_data):
     files = [
         path for folder in ("synthea", "fhir-exports") for path in sorted((test_data / folder).glob("*.json"))

@@ -62,6 +62,7 @@ def test_a_search_that_hits_the_state_limit_is_marked_incomplete() -> None:
 
 
 @pytest.mark.integration
+@pytest.mark.extended
 def test_a_search_gives_the_same_result_in_another_process_and_hash_seed() -> None:
     command = [
         *command_line("simulation.twins"),
@@ -125,6 +126,7 @@ def test_a_quorum_that_is_too_small_is_found() -> None:
 
 
 @pytest.mark.integration
+@pytest.mark.extended
 def test_the_search_detects_a_replica_that_forgets_its_lock(monkeypatch: pytest.MonkeyPatch) -> None:
     def forget(promise: Promise, view: int) -> Promise:
         votes = promise_view_change(promise, view).votes
@@ -135,6 +137,7 @@ def test_the_search_detects_a_replica_that_forgets_its_lock(monkeypatch: pytest.
 
 
 @pytest.mark.integration
+@pytest.mark.extended
 def test_the_search_detects_a_replica_that_ignores_a_certificate(monkeypatch: pytest.MonkeyPatch) -> None:
     """Neither the new primary nor those who judge its proposal ask what was prepared."""
 

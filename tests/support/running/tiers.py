@@ -44,6 +44,8 @@ PARTS = {
     "other": r"",
 }
 """The parts in which `.ci/full` runs the extended tier. A file belongs to the first part that matches its path."""
+POSTGRESQL = "postgresql"
+"""The further part that repeats tests of any file on PostgreSQL."""
 PERMITTED_SKIP = re.compile(r"CONSILIUM_TEST_DATA|^(Skipped: )?(this (machine|system|Python)|only root) ")
 """The reasons that `--strict-skips` accepts: third-party data is absent, or the machine lacks a capability."""
 SEED = pytest.StashKey[int | None]()
@@ -54,7 +56,18 @@ ALL_FILES = pytest.StashKey[set[tuple[str, str]]]()
 def tier_of(item: pytest.Item) -> str:
     """Return the tier of a test. The marker `extended` moves only integration tests, so a mixed module can have it."""
     tier = _declared_tier(item)
-    return EXTENDED if tier == INTEGRATION and item.get_closest_marker(EXTENDED) else tier
+    is_slow = item.get_closest_marker(EXTENDED) or is_repeated_on_postgresql(item)
+    return EXTENDED if tier == INTEGRATION and is_slow else tier
+
+
+def is_repeated_on_postgresql(item: pytest.Item) -> bool:
+    """Return whether a test is the second run of one that also uses SQLite, and is not about the database itself."""
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    return (
+        parameters.get("database_url") == POSTGRESQL
+        and not item.get_closest_marker("cluster")
+        and not item.nodeid.startswith("tests/unit/database/")
+    )
 
 
 def part_of(path: str) -> str:
@@ -91,7 +104,7 @@ def shuffled(items: list[pytest.Item], seed: int) -> list[pytest.Item]:
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("tiers")
     group.addoption("--tier", choices=TIERS, help="run only this tier (without paths: the default tier)")
-    group.addoption("--part", choices=tuple(PARTS), help="run only the files of this part of .ci/full")
+    group.addoption("--part", choices=(*PARTS, POSTGRESQL), help="run only this part of .ci/full")
     group.addoption("--random-order", action="store_true", help="shuffle the tests, and print the seed")
     group.addoption("--random-seed", type=int, metavar="N", help="shuffle the tests with this seed")
     group.addoption("--strict-skips", action="store_true", help="fail tests that skip for a missing tool")
@@ -113,16 +126,16 @@ def pytest_configure_node(node) -> None:
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Do not import a module whose text shows that it has no test of the selected tier.
 
-    A test of the extended, safety or soak tier needs a marker. So does a test of the default tier in a module of
-    another tier.
+    A test of the extended, safety or soak tier needs a marker, unless it is repeated on PostgreSQL. So does a test of
+    the default tier in a module of another tier.
     """
     if not collection_path.match("test_*.py"):
         return None
     part = config.getoption("part")
-    if part and part != part_of(collection_path.relative_to(config.rootpath).as_posix()):
+    if part in PARTS and part != part_of(collection_path.relative_to(config.rootpath).as_posix()):
         return True
     tier = _selected_tier(config)
-    if tier in (None, INTEGRATION):
+    if tier in (None, INTEGRATION) or (tier == EXTENDED and part not in PARTS):
         return None
     source = collection_path.read_text("utf-8")
     if tier == DEFAULT:
@@ -143,10 +156,23 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     yield
     tiers = {item: tier_of(item) for item in collected}
     if _collects_everything(config):
-        config.stash[ALL_FILES] = {(tier, item.nodeid.partition("::")[0]) for item, tier in tiers.items()}
-    if selected := _selected_tier(config):
-        config.hook.pytest_deselected(items=[item for item in items if tiers[item] != selected])
-        items[:] = [item for item in items if tiers[item] == selected]
+        config.stash[ALL_FILES] = {
+            (
+                _declared_tier(item) if is_repeated_on_postgresql(item) else tier,
+                item.nodeid.partition("::")[0],
+            )
+            for item, tier in tiers.items()
+        }
+    selected, part = _selected_tier(config), config.getoption("part")
+    unwanted = {
+        item
+        for item in items
+        if (selected and tiers[item] != selected)
+        or (part and is_repeated_on_postgresql(item) != (part == POSTGRESQL))
+    }
+    if unwanted:
+        config.hook.pytest_deselected(items=[item for item in items if item in unwanted])
+        items[:] = [item for item in items if item not in unwanted]
     if config.stash[SEED] is not None:
         items[:] = shuffled(items, config.stash[SEED])
 

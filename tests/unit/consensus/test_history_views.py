@@ -115,6 +115,7 @@ def test_besu_6613_consensus_continues_with_fewer_than_a_third_down() -> None:
 
 
 @pytest.mark.integration
+@pytest.mark.extended
 def test_besu_7642_view_timeouts_do_not_grow_to_an_hour() -> None:
     """QBFT in Besu doubles its round timer without end: after a bad night the next round is due in an hour.
     Here it grows by halves up to a cap: whatever went before, a dead primary costs at most the cap."""
@@ -136,6 +137,7 @@ def test_besu_7642_view_timeouts_do_not_grow_to_an_hour() -> None:
 
 
 @pytest.mark.integration
+@pytest.mark.extended
 def test_besu_7642_a_minority_does_not_run_ahead_in_views() -> None:
     """There, nodes without a quorum went on to ever higher rounds, each alone, and found each other no more.
     Here the timer of a view runs only once a quorum wants it: an hour apart is one view apart."""

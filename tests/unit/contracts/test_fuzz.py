@@ -356,6 +356,7 @@ def digest_of_a_run(seed: int) -> str:
     return hasher.hexdigest()
 
 
+@pytest.mark.extended
 def test_execution_results_do_not_depend_on_the_python_hash_seed() -> None:
     module = "tests.unit.contracts.test_fuzz"
     program = f"import {module} as fuzz; print(fuzz.digest_of_a_run(7))"

@@ -99,6 +99,7 @@ async def test_a_late_version_does_not_replace_or_restore_a_resource(sources):
     assert await sources.values() == [1, 3, 4]
 
 
+@pytest.mark.extended
 async def test_a_resource_can_be_updated_past_the_version_limit(sources):
     await sources.connector(NORA)
     for value in range(VERSIONS_MAX - 1):
@@ -125,6 +126,7 @@ async def test_a_resource_can_be_updated_past_the_version_limit(sources):
     assert outcomes == ["carried-out"] * 2 + ["contested"] * 2
 
 
+@pytest.mark.extended
 async def test_a_resource_that_reached_the_version_limit_in_an_earlier_release_can_be_updated(
     sources, monkeypatch
 ):

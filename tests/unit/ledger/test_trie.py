@@ -66,6 +66,7 @@ changes = st.dictionaries(paths, st.one_of(st.none(), st.integers(0, 3).map(valu
 @pytest.mark.integration
 @settings(max_examples=150, deadline=None)
 @given(st.lists(changes, min_size=1, max_size=6))
+@pytest.mark.extended
 def test_every_version_matches_the_reference_implementation(blocks: list[dict[bytes, bytes | None]]) -> None:
     nodes, root, pairs = Nodes(), None, dict[bytes, bytes]()
     history: list[Pairs] = []

@@ -107,6 +107,7 @@ def test_every_test_file_is_collected_and_the_default_tier_covers_every_package(
     assert {package.parent.name for package in packages} - folders == set()
 
 
+@pytest.mark.extended
 def test_markers_and_fixtures_decide_the_tier(sample) -> None:
     sample(
         "pytestmark = pytest.mark.integration\ndef test_module(): ...\n@pytest.mark.soak\ndef test_own(): ..."
@@ -149,6 +150,7 @@ def test_the_extended_marker_of_a_module_moves_only_its_integration_tests(sample
     assert tests_by_tier == {"default": ["fast"], "extended": ["slow"], "soak": ["long"]}
 
 
+@pytest.mark.extended
 def test_each_extended_test_is_in_exactly_one_part(sample, tmp_path) -> None:
     paths = [
         "src/consilium/applications/claims/tests/test_a.py",
@@ -164,6 +166,21 @@ def test_each_extended_test_is_in_exactly_one_part(sample, tmp_path) -> None:
         sample("@pytest.mark.extended\ndef test_slow(one_node): ...", path)
     tests = [test for part in PARTS for test in collected(tmp_path, "--tier=extended", f"--part={part}")]
     assert sorted(tests) == [f"{path}::test_slow" for path in paths]
+
+
+@pytest.mark.extended
+def test_a_repetition_on_postgresql_is_in_its_own_part_unless_it_tests_the_database(sample, tmp_path) -> None:
+    source = (
+        "pytestmark = pytest.mark.integration\n@pytest.fixture(params=['sqlite', 'postgresql'])\n"
+        "def database_url(): ...\ndef test_{}(database_url): ..."
+    )
+    (tmp_path / "tests/unit/database").mkdir(parents=True)
+    sample(source.format("store"), "tests/unit/database/test_store.py")
+    sample(source.format("job"))
+    gate_tests = ["job[sqlite]", "store[postgresql]", "store[sqlite]"]
+    assert sorted(names(collected(tmp_path, "--tier=integration"))) == gate_tests
+    for part in ([], ["--part=postgresql"]):
+        assert names(collected(tmp_path, "--tier=extended", *part)) == ["job[postgresql]"]
 
 
 def test_two_tiers_on_one_test_are_an_error(sample) -> None:
@@ -210,6 +227,7 @@ def test_good_smoke(): listen()
     assert "This test started a subprocess" in output
 
 
+@pytest.mark.extended
 def test_a_random_order_is_replayed_from_its_seed(sample) -> None:
     folder = sample("@pytest.mark.parametrize('n', range(30))\ndef test_number(n): ...")
     done = run_pytest(folder, "--collect-only", "--random-order")
@@ -224,6 +242,7 @@ def test_a_random_order_is_replayed_from_its_seed(sample) -> None:
     )
 
 
+@pytest.mark.extended
 def test_strict_skips_fail_for_a_missing_tool(sample) -> None:
     folder = sample(
         """
@@ -242,12 +261,14 @@ def test_capability(): pytest.skip("this machine has no IPv6")
     assert run_pytest(folder, "--strict-skips", "test_module.py").returncode == pytest.ExitCode.INTERRUPTED
 
 
+@pytest.mark.extended
 def test_strict_skips_fail_for_an_expected_failure(sample) -> None:
     folder = sample("@pytest.mark.xfail\ndef test_known(): assert False")
     assert run_pytest(folder).returncode == pytest.ExitCode.OK
     assert run_pytest(folder, "--strict-skips").returncode == pytest.ExitCode.TESTS_FAILED
 
 
+@pytest.mark.extended
 def test_running_all_tiers_continues_after_a_failure_and_sums_the_results(sample) -> None:
     folder = sample(
         """

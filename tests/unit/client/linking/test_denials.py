@@ -137,6 +137,7 @@ def is_touched(
 
 
 @pytest.mark.parametrize("examples", [50, pytest.param(150, marks=pytest.mark.soak)])
+@pytest.mark.extended
 def test_copied_denials_apply_without_removing_existing_access(examples: int) -> None:
     check = given(consents, consents, st.sampled_from((None, NORTH, SOUTH)))(check_copied_denials)
     settings(max_examples=examples)(check)()

@@ -28,6 +28,7 @@ SENSITIVE = re.compile(
 
 
 @pytest.mark.parametrize("language", SUPPORTED)
+@pytest.mark.extended
 def test_only_sensitive_words_match(language):
     frequencies = SpellChecker(language=language).word_frequency.dictionary
     words = [word for word, _ in frequencies.most_common(COMMON_WORDS) if not SENSITIVE.match(word)]

@@ -410,6 +410,7 @@ VISITS = st.lists(
 @pytest.mark.integration
 @settings(max_examples=40)
 @given(VISITS)
+@pytest.mark.extended
 def test_each_person_keeps_their_own_account_for_any_order_and_identifiers(
     visits: list[tuple[int, bool, set[int], bool]],
 ) -> None:

@@ -178,6 +178,7 @@ def test_each_of_several_rules_keeps_its_own_key(database):
     ],
     ids=lambda crash: crash[1] if crash else "no crash",
 )
+@pytest.mark.extended
 def test_a_releases_rows_are_backed_up_under_store_keys_before_the_old_key_is_destroyed(
     institution, monkeypatch, crash
 ):

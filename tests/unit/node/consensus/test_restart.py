@@ -644,6 +644,7 @@ async def test_restart_answers_to_a_peer_are_rate_limited(monkeypatch: pytest.Mo
 @pytest.mark.integration
 @settings(max_examples=60, deadline=None)
 @given(st.binary(max_size=60), st.integers(0, 2_000), st.booleans())
+@pytest.mark.extended
 def test_arbitrary_bytes_never_crash_the_restart_protocol(noise: bytes, at: int, request: bool) -> None:
     async def scenario() -> None:
         network = Network(height=1)

@@ -491,6 +491,7 @@ def as_claim(one: ClaimDocument) -> Json:
     day=DAYS,
     total=SUMS,
 )
+@pytest.mark.extended
 def test_a_claim_round_trips_through_fhir(
     billed: tuple[Line, ...], currency: str, numbers: tuple[str, ...], parties: Any, day: date, total: int
 ) -> None:

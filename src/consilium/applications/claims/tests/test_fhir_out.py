@@ -111,6 +111,7 @@ def test_a_response_round_trips_as_both_claim_response_and_explanation_of_benefi
 
 @pytest.mark.integration
 @given(any_plan(), bills)
+@pytest.mark.extended
 def test_amounts_round_trip_through_both_response_formats(terms: Plan, asked: ClaimDocument) -> None:
     reply = decide(terms, cover(last_day=None), asked)
     for written in (write_reply(asked, reply), write_explanation(asked, reply)):

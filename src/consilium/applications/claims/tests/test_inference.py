@@ -236,6 +236,7 @@ def tied(acts: list[Act]) -> set[bytes]:
     return {value for value, where in places.items() if len(where) > 1}
 
 
+@pytest.mark.extended
 def test_unrelated_claims_share_no_values_except_institution_ids() -> None:
     assert tied(lived().acts) <= {one.identity for one in (*CLINICS, *PAYERS)}
 

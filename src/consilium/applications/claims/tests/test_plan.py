@@ -234,6 +234,7 @@ def test_a_service_that_needs_authorisation_is_pended_until_reviewed() -> None:
 
 @pytest.mark.integration
 @given(any_plan(), st.lists(bills, min_size=1, max_size=4), st.randoms())
+@pytest.mark.extended
 def test_adjudication_is_deterministic_and_its_amounts_add_up(
     terms: Plan, claims: list[ClaimDocument], chance: Any
 ) -> None:
@@ -261,6 +262,7 @@ def test_adjudication_is_deterministic_and_its_amounts_add_up(
 
 @pytest.mark.integration
 @given(any_plan(), any_plan(), bills)
+@pytest.mark.extended
 def test_two_payers_pay_no_more_than_the_first_one_accepts(
     one: Plan, other: Plan, asked: ClaimDocument
 ) -> None:

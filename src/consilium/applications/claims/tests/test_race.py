@@ -30,6 +30,7 @@ PERSON = b"the same for all"
 Act = Callable[[Session, Keep], Awaitable[object]]
 
 
+@pytest.mark.extended
 async def test_a_service_is_billed_once_and_a_claim_is_paid_once() -> None:
     async with LocalCluster(NODES) as cluster:
         clinic, payer, other = (cluster.institution(number) for number in range(3))

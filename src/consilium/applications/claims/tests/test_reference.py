@@ -147,6 +147,7 @@ def first_reply(billed_services):
     st.integers(0, 600),
     st.lists(steps, min_size=3, max_size=10),
 )
+@pytest.mark.extended
 def test_random_claims_voids_and_corrections_agree_with_the_reference(
     entries_by_scope, deductible, margin, sequence
 ):

@@ -181,6 +181,7 @@ def lived(seed: int) -> Run:
 @pytest.mark.integration
 @settings(max_examples=EXAMPLES, derandomize=True, deadline=None, database=None)
 @given(st.integers(0, 2**32 - 1))
+@pytest.mark.extended
 def test_random_operations_never_dispense_more_than_prescribed(seed: int) -> None:
     lived(seed)
 

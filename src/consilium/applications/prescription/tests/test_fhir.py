@@ -341,6 +341,7 @@ def places(value: Any) -> list[tuple[Any, Any]]:
 @pytest.mark.integration
 @settings(max_examples=300)
 @given(st.data())
+@pytest.mark.extended
 def test_any_element_value_is_either_parsed_or_rejected(data: st.DataObject) -> None:
     extension = part(start="2026-03-02")
     patient = {"resourceType": "Patient", "id": "p", "identifier": [{"system": "s", "value": "v"}]}

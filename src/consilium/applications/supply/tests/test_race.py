@@ -21,6 +21,7 @@ PREFIX = "9521001"
 PACKS = 6
 
 
+@pytest.mark.extended
 async def test_only_one_of_two_concurrent_sales_of_a_pack_succeeds(tmp_path: Path) -> None:
     """Wholesalers count the packs of this lot, so both pharmacies have some, and either could have this one."""
     async with LocalCluster(4, tmp_path / "town") as cluster:

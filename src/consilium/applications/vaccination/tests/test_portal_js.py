@@ -53,6 +53,7 @@ def told(one: Certificate, genesis: Genesis) -> dict[str, Any]:
     }
 
 
+@pytest.mark.extended
 async def test_javascript_and_python_disclose_and_verify_certificates_identically(do: Do) -> None:
     whole, later, genesis = await made()
     for one in (whole, later):

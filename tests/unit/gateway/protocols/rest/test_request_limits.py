@@ -54,6 +54,7 @@ async def test_every_reader_refuses_deep_bodies_nul_characters_and_huge_numbers(
     await gateway.send("GET", "Group/deep", None, 404)
 
 
+@pytest.mark.extended
 async def test_writes_accept_binary_content_and_refuse_a_patch_that_nests_too_deeply(gateway):
     attachment = {"contentType": "application/pdf", "data": base64.b64encode(b"\0\0").decode()}
     resource = flag(gateway.patient, extension=[{"url": "urn:x", "valueAttachment": attachment}])
@@ -71,6 +72,7 @@ async def test_writes_accept_binary_content_and_refuse_a_patch_that_nests_too_de
     assert (await gateway.get(f"Flag/{created['id']}"))["meta"]["versionId"] == "1"
 
 
+@pytest.mark.extended
 async def test_a_record_that_is_a_file_cannot_be_replaced_with_a_resource(gateway):
     care = gateway.care
     file = records.Payload(b"%PDF\0", records.HeaderFields("Binary", "scan", "application/pdf"))

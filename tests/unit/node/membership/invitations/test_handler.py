@@ -49,6 +49,7 @@ async def test_a_submitted_card_starts_the_vote_that_makes_the_invitee_a_candida
 
 @pytest.mark.integration
 @pytest.mark.parametrize("shared", VOTES.values(), ids=VOTES)
+@pytest.mark.extended
 async def test_an_admission_resumes_after_a_crash_at_any_step(
     tmp_path: Path, host: Config, shared: int
 ) -> None:

@@ -39,6 +39,7 @@ def steps(folder: Path, invitation: Invitation, last: int | None = None) -> list
 
 
 @pytest.mark.integration
+@pytest.mark.extended
 def test_joining_resumes_after_being_killed_at_any_step(tmp_path: Path, invitation: Invitation) -> None:
     file = tmp_path / "an.invite"
     file.write_bytes(to_json(invitation))
