@@ -61,7 +61,7 @@ def tier_of(item: pytest.Item) -> str:
 
 
 def is_repeated_on_postgresql(item: pytest.Item) -> bool:
-    """Return whether a test is the second run of one that also uses SQLite, and is not about the database itself."""
+    """Return whether a test runs on PostgreSQL without a cluster, and is not about the database itself."""
     parameters = item.callspec.params if hasattr(item, "callspec") else {}
     return (
         parameters.get("database_url") == POSTGRESQL

@@ -1,5 +1,6 @@
 """An erased record stays out of the chart, and staff learn if that may keep out a different fact."""
 
+import random
 from datetime import UTC, datetime
 
 import pytest
@@ -11,7 +12,7 @@ from consilium.ingest.matching.conflicts import KEPT_OUT
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ingest.review.unresolved import KEPT_OUT_RESULT, KEPT_OUT_TITLE
 from tests.unit.ingest.correction_cases import adt, iam, note, potassium
-from tests.unit.ingest.list_fixtures import LISTS, allergies, earlier_release, name_of, names
+from tests.unit.ingest.list_fixtures import LISTS, allergies, diagnoses, earlier_release, name_of, names
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.repair_fixtures import repair, send
 from tests.unit.ingest.sources import Sources
@@ -136,6 +137,34 @@ async def test_an_erased_entry_from_an_earlier_release_stays_out_if_it_moves(sou
     assert await names(sources, kind) == ["B"]
 
 
+@pytest.mark.parametrize("route", ["mllp", "file"])
+@pytest.mark.parametrize(
+    ("first_list", "later_list", "deleted"),
+    [
+        ("ABE", "BA", "B"),
+        ("ABE", "BAE", "B"),
+        ("EBA", "BA", "B"),
+        ("EA", "AE", "E"),
+        ("EAB", "AB", "B"),
+        ("E", "BEA", "B"),
+    ],
+)
+async def test_deleting_a_diagnosis_keeps_one_that_has_moved(sources, route, first_list, later_list, deleted):
+    await send(sources, route, diagnoses(1, *first_list))
+    await erase(sources, "Condition", "E")
+    deletion = diagnoses(2, *later_list).replace(f"^{deleted}^L", f"^{deleted}^L{'|' * 18}D")
+    await send(sources, route, deletion)
+    assert await names(sources, "Condition") == ["A"]
+
+
+async def test_a_diagnosis_stays_if_it_replaces_one_that_had_moved(sources):
+    await send(sources, "mllp", diagnoses(1, *"BAE"))
+    await erase(sources, "Condition", "E")
+    deletion = diagnoses(3, *"CB").replace("^C^L", f"^C^L{'|' * 18}D")
+    await send(sources, "mllp", diagnoses(2, *"CEA"), deletion)
+    assert await names(sources, "Condition") == ["B"]
+
+
 async def test_a_sender_can_delete_an_allergy_beside_an_erased_one(sources):
     await send(sources, "mllp", iam(1, "A"))
     await erase(sources, "AllergyIntolerance")
@@ -157,3 +186,25 @@ async def test_clinicians_see_a_critical_result_that_an_erasure_keeps_out(source
     items = [item.description for item in ReviewQueue(sources.database).page()]
     held = [held for item in items if item.message == KEPT_OUT_RESULT for held in item.results]
     assert [(result.title, result.value, result.is_critical) for result in held] == held_values
+
+
+@pytest.mark.integration
+@pytest.mark.extended
+@pytest.mark.parametrize("seed", range(60))
+async def test_a_chart_has_the_last_of_several_random_diagnosis_lists(sources, seed):
+    chance = random.Random(seed)
+    route, first_list = chance.choice(["mllp", "file"]), [*chance.sample("AB", chance.randint(0, 2)), "E"]
+    chance.shuffle(first_list)
+    await send(sources, route, diagnoses(1, *first_list))
+    await erase(sources, "Condition", "E")
+    may_return = set()
+    for hour in (2, 3):
+        entries = chance.sample("ABCE", chance.randint(1, 4))
+        deleted = chance.choice([*entries, "none", "none"])
+        await send(
+            sources, route, diagnoses(hour, *entries).replace(f"^{deleted}^L", f"^{deleted}^L{'|' * 18}D")
+        )
+        listed = [name for name in await names(sources, "Condition") if name not in may_return]
+        assert listed == sorted(set(entries) - {deleted, "E"})
+        if deleted == "E":  # After its sender has retracted a record, the next mention is a new statement.
+            may_return = {"E"}

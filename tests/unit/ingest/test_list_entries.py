@@ -30,6 +30,12 @@ async def test_deleting_a_diagnosis_keeps_another_with_its_code(sources, route, 
     assert await names(sources, "Condition") == ["B"]
 
 
+async def test_a_record_from_a_message_with_a_deletion_is_not_taken_for_a_manual_correction(sources):
+    deletion = diagnoses(2, "A", "C").replace("^A^L", f"^A^L{'|' * 18}D")
+    await send(sources, "mllp", diagnoses(1, "A", "B"), deletion, diagnoses(3, "D", "B"))
+    assert await names(sources, "Condition") == ["B", "D"]
+
+
 @pytest.mark.parametrize("first_list", ["AB", "BC"])
 async def test_a_list_keeps_both_reactions_to_one_allergen(sources, first_list):
     two_reactions = allergies(2, "A", "A").replace("Anaphylaxis", "Rash", 1)

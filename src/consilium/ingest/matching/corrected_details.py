@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from consilium.ingest.matching import order_status
 from consilium.ingest.matching.chart_changes import DeduplicationResult, UnresolvedChange
 from consilium.ingest.matching.fingerprints import RecordFingerprint, Stage
 from consilium.ingest.validation.sender_addresses import base_in, sender_base
@@ -50,11 +51,18 @@ def since_senders_version(
         is_retracted = version.withdrawal or version.stage is Stage.RETRACTED
         if is_retracted or not version.record or base_in(version.reference) is not None:
             break
-        if version.source if new.essence else version.name == new.name:
+        if _is_conversion(version) if new.essence else version.name == new.name:
             return versions[position:]
         if version.source or (new.key and not version.key):  # A correction inherits the key.
             break
     return versions[-1:]
+
+
+def _is_conversion(version: RecordFingerprint) -> bool:
+    """A message that retracts anything is not stored, so its other records have an essence but no source."""
+    return bool(
+        version.source or (version.essence and version.key and version.kind not in order_status.TYPES)
+    )
 
 
 def report_replaced_records(changes: DeduplicationResult, correction_ids: Mapping[bytes, bytes]) -> None:

@@ -53,7 +53,6 @@ from consilium.ingest.matching.fingerprints import (
     Stage,
     parse,
 )
-from consilium.ingest.matching.list_entries import ListEntries
 from consilium.ingest.matching.order_numbers import outdated_duplicates
 from consilium.ingest.matching.ordering import is_late_preliminary, supersedes
 from consilium.ingest.matching.record_index import RecordIndex, Versions, last_record
@@ -91,12 +90,12 @@ class RecordDeduplicator:
     ) -> None:
         self._editor = ChartEditor(fingerprinter, index, seed, contents or {})
         self._conflicts = Conflicts(fingerprinter, index, self._editor.resource)
-        self._lists = ListEntries(index, self._editor)
         self._pressures = BloodPressures(fingerprinter, index, self._editor.content)
         self._halves: dict[_MessageKey, dict[bytes, str]] = {}
         """The systolic and diastolic pressures that each message has or retracts outside a panel, by their names."""
         self._rival_ids: set[bytes] = set()
         self._instructions = SenderInstructions(fingerprinter, index, self._editor, self._conflicts)
+        self._lists = self._instructions.lists
         self._fingerprinter = fingerprinter
         self._index = index
         self._seed = seed

@@ -22,7 +22,7 @@ from consilium.ingest.readers.original import ORIGINAL_TITLE
 from consilium.ingest.validation.periods import moment
 from consilium.ingest.validation.sender_addresses import base_in
 from consilium.ingest.validation.source_versions import SourceVersion
-from consilium.ingest.validation.statements import LISTED_TYPES, statement_of
+from consilium.ingest.validation.statements import LISTED_TYPES, Statement, statement_of
 from consilium.ledger.crypto import Tag
 
 MARK_BYTES: Final = 16
@@ -228,6 +228,10 @@ class Fingerprinter:
             self.mark("identifier", f"{resource_type} {token}") for token in _identifiers(resource)
         )
 
+    def concept_names(self, statement: Statement) -> bytes:
+        """Return the concatenated hashes of the names of an allergen or a diagnosis."""
+        return b"".join(self.mark("concept name", name) for name in statement.names)
+
     def converted(
         self, fingerprint: RecordFingerprint, resource: Mapping[str, Any], source_hash: bytes
     ) -> RecordFingerprint:
@@ -236,9 +240,9 @@ class Fingerprinter:
         """
         if fingerprint.is_original:
             return fingerprint
-        names = statement_of(resource).names if fingerprint.kind in LISTED_TYPES else ()
+        is_listed = fingerprint.kind in LISTED_TYPES
         return fingerprint._replace(
-            concept_names=b"".join(self.mark("concept name", name) for name in names),
+            concept_names=self.concept_names(statement_of(resource)) if is_listed else b"",
             source=source_hash,
             essence=fingerprint.essence or self.mark("essence", canonical_content(without_names(resource))),
             concept=b"".join(self.mark("concept", code) for code in _codes(resource)),

@@ -14,10 +14,11 @@ from consilium.ingest.matching.arrivals import Arrival
 from consilium.ingest.matching.chart_editor import ChartEditor
 from consilium.ingest.matching.conflicts import Placement
 from consilium.ingest.matching.corrected_details import since_senders_version
-from consilium.ingest.matching.fingerprints import RecordFingerprint, Stage
+from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, Stage
 from consilium.ingest.matching.record_index import RecordIndex, Versions
 from consilium.ingest.matching.retimed_corrections import last_stated
-from consilium.ingest.validation.statements import ALLERGY, statement_of
+from consilium.ingest.validation.source_versions import SourceVersion
+from consilium.ingest.validation.statements import ALLERGY, LISTED_TYPES, statement_of
 
 
 class _Member(NamedTuple):
@@ -30,13 +31,18 @@ class _Member(NamedTuple):
 class ListEntries:
     """Places the list entries of one batch."""
 
-    def __init__(self, index: RecordIndex, editor: ChartEditor) -> None:
+    def __init__(self, fingerprinter: Fingerprinter, index: RecordIndex, editor: ChartEditor) -> None:
+        self._fingerprinter = fingerprinter
         self._index = index
         self._editor = editor
+        self._resources_by_group: dict[bytes, list[Versions]] = {}
+        self._indexed_count = 0
         self._neighbours: dict[tuple[object, ...], list[RecordFingerprint]] = {}
         """The entries of each message that share a code."""
         self._taken_keys: dict[tuple[object, ...], dict[bytes, bytes]] = {}
         """For each message and code, this maps the key of a resource to the key of the entry that continues it."""
+        self._listed_keys: set[tuple[tuple[int, int], bytes]] = set()
+        """A message's times, and the key of a resource that it lists."""
 
     def expect(self, incoming: Iterable[RecordFingerprint]) -> None:
         """Note a batch's resources before any of them is placed."""
@@ -56,9 +62,9 @@ class ListEntries:
         stated = _stated(new, versions)
         if stated and stated.essence == new.essence and not is_taken:
             return Placement(versions)
-        members = self._members(new) if stated or taken_keys else []
+        members = self._members(new)
         # A diagnosis list replaces all of its entries, so their positions matter only if one is erased.
-        if new.kind != ALLERGY and not any(self._is_erased(member.versions) for member in members):
+        if new.kind != ALLERGY and not any(self.is_erased(member.versions) for member in members):
             return None
         matches = [member for member in members if self._is_about(member, arrival)]
         if free := [member for member in matches if member.versions[-1].key not in taken_keys]:
@@ -66,9 +72,9 @@ class ListEntries:
                 free, key=lambda member: (member.stated.essence == new.essence, member.versions is versions)
             )
             return Placement(best.versions)
-        if erased := [member for member in matches if self._is_erased(member.versions)]:
+        if erased := [member for member in matches if self.is_erased(member.versions)]:
             return Placement(erased[0].versions)
-        if is_taken or (stated and self._is_erased(versions) and self._differs(arrival, stated, members)):
+        if is_taken or (stated and self.is_erased(versions) and self._differs(arrival, stated, members)):
             return Placement([])
         if versions and matches and all(member.stated.essence != new.essence for member in matches):
             return Placement([])  # The list has this name twice, such as with two reactions.
@@ -78,13 +84,39 @@ class ListEntries:
         """Remember the resource that an entry continues, so that no other entry of its message replaces it."""
         if _is_entry(new):
             self._taken_keys.setdefault(_message_and_code(new), {})[placed_key] = new.key
+            self._listed_keys.add((new.sent_at, placed_key))
+
+    def deleted_diagnoses(self, deletion: SourceVersion, versions: Versions) -> list[Versions] | None:
+        """Return what a deletion at the position of `versions` means, or None if that position decides it."""
+        stated = last_stated(versions)
+        if stated is None or stated.kind != "Condition" or not stated.group or stated.marks:
+            return None
+        members = self._members(stated)
+        if not any(self.is_erased(member.versions) for member in members):
+            return None
+        if not deletion.key:  # The list has become shorter.
+            sent_at = deletion.sent_ms, deletion.message_ms
+            return [] if (sent_at, versions[-1].key) in self._listed_keys else [versions]
+        if deletion.group not in deletion.replaces:
+            return None
+        named = stated._replace(concept_names=self._fingerprinter.concept_names(deletion.statement))
+        # The message also replaces the list, which withdraws a diagnosis that has no match here.
+        return [
+            member.versions
+            for member in members
+            if named.shares_concept_name(member.stated)
+            and id(member.versions) not in self._editor.batch_resources
+        ]
 
     def _members(self, new: RecordFingerprint) -> list[_Member]:
         """Return the resources of an entry's list that have its code and no number."""
+        for versions in filter(None, self._index.resources[self._indexed_count :]):
+            if versions[-1].kind in LISTED_TYPES:
+                self._resources_by_group.setdefault(versions[-1].group, []).append(versions)
+        self._indexed_count = len(self._index.resources)
         return [
             _Member(versions, stated)
-            for versions in self._index.resources
-            if versions and versions[-1].group == new.group
+            for versions in self._resources_by_group.get(new.group, ())
             if (stated := _stated(new, versions)) and not stated.marks and stated.codes & new.codes
         ]
 
@@ -99,7 +131,7 @@ class ListEntries:
             return bool({*statement_of(resource).names} & {*statement_of(arrival.resource).names} - {""})
         return new.shares_concept_name(stated)
 
-    def _is_erased(self, versions: Versions) -> bool:
+    def is_erased(self, versions: Versions) -> bool:
         """Return whether a resource had no readable content before this batch."""
         stored = last_stated(
             [
@@ -125,7 +157,8 @@ class ListEntries:
 
 
 def _is_entry(new: RecordFingerprint) -> bool:
-    return bool(new.concept_names and new.group) and not new.marks and new.stage is not Stage.RETRACTED
+    is_deleted_allergy = new.kind == ALLERGY and new.stage is Stage.RETRACTED
+    return bool(new.concept_names and new.group) and not new.marks and not is_deleted_allergy
 
 
 def _message_and_code(new: RecordFingerprint) -> tuple[object, ...]:

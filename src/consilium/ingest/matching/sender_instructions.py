@@ -23,6 +23,7 @@ from consilium.ingest.matching.fingerprints import (
     Stage,
     Withdrawal,
 )
+from consilium.ingest.matching.list_entries import ListEntries
 from consilium.ingest.matching.record_index import RecordIndex, Versions
 from consilium.ingest.matching.series import only_measurement
 from consilium.ingest.validation import statements
@@ -51,6 +52,7 @@ class SenderInstructions:
             conflicts,
         )
         self._changes = editor.changes
+        self.lists = ListEntries(fingerprinter, index, editor)
         self.protected_resources: set[int] = set()
         """The resources that a correction may not have meant, so that this batch must not withdraw them."""
 
@@ -208,7 +210,12 @@ class SenderInstructions:
             withdrawal=Withdrawal.ERASED if deletion.is_error else Withdrawal.WITHDRAWN,
         )
         if versions := self.deleted_versions(deletion):
-            if self._has_only_moved(deletion, versions):
+            if (entries := self.lists.deleted_diagnoses(version, versions)) is not None:
+                # After a retraction, an erased diagnosis would count as new if its sender listed it again.
+                omission = withdrawal._replace(stage=Stage.FINAL, withdrawal=Withdrawal.WITHDRAWN)
+                for entry in entries:
+                    is_omitted = not version.key and self.lists.is_erased(entry)
+                    self._editor.withdraw(omission if is_omitted else withdrawal, entry)
                 return
             targets = self.retracted_resources(deletion, versions)
             if not targets:
@@ -224,17 +231,6 @@ class SenderInstructions:
             )
         elif withdrawal.sent_ms:
             self._editor.observe(withdrawal._replace(updated_ms=withdrawal.sent_ms))
-
-    def _has_only_moved(self, deletion: Deletion, versions: Versions) -> bool:
-        """Return whether a deletion names a position that a diagnosis list no longer has, but not its diagnosis."""
-        version = deletion.version or UNVERSIONED
-        return (
-            versions[-1].kind == "Condition"
-            and bool(versions[-1].group and version.sent_ms)
-            and not (version.key or deletion.is_error)
-            and id(versions) in self._editor.batch_resources
-            and versions[-1].sent_at >= (version.sent_ms, version.message_ms)
-        )
 
     def retracted_resources(self, deletion: Deletion, versions: Versions) -> list[Versions]:
         """Return those of a resource and its siblings that a deletion means."""
