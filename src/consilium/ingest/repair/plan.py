@@ -6,7 +6,7 @@ leaves alone whatever a person or a FHIR client has corrected since, and whateve
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, Literal, NamedTuple
@@ -235,16 +235,22 @@ class RepairPlanner:
     def _note_moved_allergies(
         self, expected: list[RecordFingerprint], matches: Mapping[int, Versions]
     ) -> None:
-        """Protect the allergies that share a code, if the replay has given the key of one to another."""
-        counts = Counter(
-            (new.group, new.first_code) for new in expected if new.kind == ALLERGY and not new.marks
-        )
-        for position, versions in matches.items():
-            new, own_record = expected[position], self._stored.get(versions[-1].record)
-            if own_record is not None and counts[new.group, new.first_code] > 1:
+        """Protect the allergies that share a code, if the chart has the replay's allergens under other keys."""
+        stored_names, replayed_names, moved_entries = defaultdict(set), defaultdict(set), set()
+        for *_, newest in self._resources:
+            if newest.kind == ALLERGY and newest.record in self._stored:
+                stored = statement_of(self._stored[newest.record].resource)
+                stored_names[newest.group, newest.first_code].add(stored.name)
+        for position, new in enumerate(expected):
+            if new.kind == ALLERGY and new.group and not new.marks:
                 replayed = statement_of(parse(self._replay.payloads[new.record].raw))
-                if statement_of(own_record.resource).conflicts_with(replayed):
-                    self._uncertain_entries.add((new.group, new.first_code))
+                replayed_names[new.group, new.first_code].add(replayed.name)
+                own_record = self._stored.get(matches[position][-1].record) if position in matches else None
+                if own_record is not None and statement_of(own_record.resource).conflicts_with(replayed):
+                    moved_entries.add((new.group, new.first_code))
+        self._uncertain_entries |= {
+            entry for entry in moved_entries if stored_names[entry] == replayed_names[entry]
+        }
 
     def _compare(self, plan: RepairPlan, fingerprint: RecordFingerprint, versions: Versions) -> None:
         payload, newest = self._replay.payloads[fingerprint.record], versions[-1]
