@@ -77,11 +77,13 @@ async def until(checker: Checker, count: int) -> None:
 
 
 def children() -> list[psutil.Process]:
-    return [
-        one
-        for one in psutil.Process().children()
-        if "consilium.node.mempool.signature_process" in one.cmdline()
-    ]
+    """Return the running verifiers. An earlier test may have left a zombie, which has no command line."""
+    verifiers = []
+    for child in psutil.Process().children():
+        with contextlib.suppress(psutil.NoSuchProcess):
+            if "consilium.node.mempool.signature_process" in child.cmdline():
+                verifiers.append(child)
+    return verifiers
 
 
 async def stop(process: psutil.Process) -> None:
