@@ -130,9 +130,8 @@ class Conflicts:
             for versions in self._with_list_members(family)
             if (stored := self._statement(versions)) is None or not stored.conflicts_with(statement)
         ]
-        if (
-            is_allergy and statement.name
-        ):  # An erased allergy conflicts with nothing, but a match by name is better.
+        # An erased allergy conflicts with nothing, but a match by name is better.
+        if is_allergy and statement.name:
             matches = [
                 versions
                 for versions in matches

@@ -59,7 +59,10 @@ def since_senders_version(
 
 
 def _is_conversion(version: RecordFingerprint) -> bool:
-    """A message that retracts anything is not stored, so its other records have an essence but no source."""
+    """Return whether a version was converted from a sender's message.
+
+    A message that retracts anything is not stored, so its other records have an essence but no source.
+    """
     return bool(
         version.source or (version.essence and version.key and version.kind not in order_status.TYPES)
     )

@@ -67,11 +67,12 @@ class ListEntries:
         if new.kind != ALLERGY and not any(self.is_erased(member.versions) for member in members):
             return None
         matches = [member for member in members if self._is_about(member, arrival)]
-        if free := [member for member in matches if member.versions[-1].key not in taken_keys]:
-            best = max(
-                free, key=lambda member: (member.stated.essence == new.essence, member.versions is versions)
+        if free_matches := [member for member in matches if member.versions[-1].key not in taken_keys]:
+            best_match = max(
+                free_matches,
+                key=lambda member: (member.stated.essence == new.essence, member.versions is versions),
             )
-            return Placement(best.versions)
+            return Placement(best_match.versions)
         if erased := [member for member in matches if self.is_erased(member.versions)]:
             return Placement(erased[0].versions)
         if is_taken or (stated and self.is_erased(versions) and self._differs(arrival, stated, members)):
@@ -99,12 +100,12 @@ class ListEntries:
             return [] if (sent_at, versions[-1].key) in self._listed_keys else [versions]
         if deletion.group not in deletion.replaces:
             return None
-        named = stated._replace(concept_names=self._fingerprinter.concept_names(deletion.statement))
+        deleted_entry = stated._replace(concept_names=self._fingerprinter.concept_names(deletion.statement))
         # The message also replaces the list, which withdraws a diagnosis that has no match here.
         return [
             member.versions
             for member in members
-            if named.shares_concept_name(member.stated)
+            if deleted_entry.shares_concept_name(member.stated)
             and id(member.versions) not in self._editor.batch_resources
         ]
 

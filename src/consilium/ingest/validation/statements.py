@@ -83,10 +83,14 @@ class Statement(NamedTuple):
         return self.codes[0].partition("|")[2] if is_half else ""
 
     @property
+    def specific_codes(self) -> set[str]:
+        """The codes that identify the subject whatever its name is."""
+        return {code for code in self.codes if code.startswith(_SPECIFIC_SYSTEMS)} - _CATCH_ALL_CODES
+
+    @property
     def names(self) -> list[str]:
         """The name and the specific codes. Two statements that share one of them mean the same thing."""
-        specific_codes = set(self.codes) - _CATCH_ALL_CODES
-        return [self.name, *sorted(code for code in specific_codes if code.startswith(_SPECIFIC_SYSTEMS))]
+        return [self.name, *sorted(self.specific_codes)]
 
     @property
     def has_catch_all_code(self) -> bool:
@@ -106,8 +110,7 @@ class Statement(NamedTuple):
             return True
         if (self.name and self.name == other.name) or self.includes(other) or other.includes(self):
             return False
-        shared_codes = set(self.codes) & set(other.codes)
-        if any(code.startswith(_SPECIFIC_SYSTEMS) for code in shared_codes - _CATCH_ALL_CODES):
+        if self.specific_codes & other.specific_codes:
             return False
         own_codes, other_codes = ({code.partition("|")[2] for code in part.codes} for part in (self, other))
         return bool(self.name and other.name) or bool(
