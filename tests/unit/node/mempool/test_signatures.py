@@ -100,8 +100,11 @@ async def ended(process: psutil.Process) -> None:
 
 @pytest.fixture(autouse=True)
 def _none_is_left() -> Iterator[None]:
+    earlier_children = set(psutil.Process().children())
     yield
     assert children() == []
+    new_children = set(psutil.Process().children()) - earlier_children
+    assert [child for child in new_children if child.status() == psutil.STATUS_ZOMBIE] == []
 
 
 async def test_a_verifier_process_and_a_thread_give_the_same_results() -> None:
