@@ -29,6 +29,7 @@ from consilium.ingest.queue.contents import Person
 from consilium.ingest.queue.import_leases import import_lease
 from consilium.ingest.queue.patients import document
 from consilium.ingest.queue.tables import PARTS
+from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES
 from consilium.ingest.readers.input_files import Reader
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ingest.validation.sender_addresses import sender_base
@@ -104,12 +105,15 @@ def export(*resources):
 class Sources:
     """The sources of the institution that `test_pipeline.opened` provides. None of them waits for the queue."""
 
-    def __init__(self, hospital):
+    def __init__(self, hospital, senders=NO_PROFILES):
+        self._senders = senders
         self.hospital, self.session, self.database = hospital, hospital.care.north, hospital.database
         self.journal = IntakeJournal(self.database)
         names, store = RecordIds(self.session.wallet.root), ActiveRecordStore(self.database)
         clock = itertools.count(1_800_000_000_000 + 1_000_000 * next(_numbers))
-        self._handler = MessageHandler(hospital.road, names, store, lambda: next(clock), lambda claim: None)
+        self._handler = MessageHandler(
+            hospital.road, names, store, lambda: next(clock), lambda claim: None, senders
+        )
 
     async def mllp(self, *messages):
         for message in messages:
@@ -148,7 +152,7 @@ class Sources:
             self.journal,
             lease=partial(import_lease, self.database),
         )
-        reader = Reader()
+        reader = Reader(senders=self._senders)
         try:
             found = reader.read([path])
             assert found.parts, found.outcomes

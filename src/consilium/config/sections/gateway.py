@@ -35,6 +35,9 @@ class Hl7Sender(Section, frozen=True):
     unsupported_types: Annotated[
         Literal["", "reject", "hold"], Meta(description="What MLLP does with an unsupported message type.")
     ] = ""
+    diagnosis_lists: Annotated[
+        Literal["", "whole", "changes"], Meta(description="Whether ADT lists all diagnoses or only changes.")
+    ] = ""
     opt_out_when: Annotated[
         list[Annotated[str, Meta(pattern=r"^[A-Z][A-Z0-9]{2}-[1-9][0-9]?(\.[1-9][0-9]?)?=\S.{0,63}$")]],
         Meta(

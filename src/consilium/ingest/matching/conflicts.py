@@ -108,7 +108,7 @@ class Conflicts:
                 if len(corrected) > 1
                 else Placement((corrected or family)[0])
             )
-        if matches := self._matches(new, statement, self._with_list_members(family)):
+        if matches := self._matches(new, statement, self._with_list_members(family, version)):
             return Placement(matches[0])
         if is_correction and not version.is_guess and len(active) == 1:
             return Placement(active[0])
@@ -122,16 +122,16 @@ class Conflicts:
         self, statement: Statement, version: SourceVersion, family: Sequence[Versions]
     ) -> list[Versions]:
         """Return the members of a family that a retraction means, or nothing if that is uncertain."""
-        is_allergy = family[0][-1].kind == ALLERGY
-        if len(family) == 1 and not (is_allergy and version.is_guess):
+        is_named = is_matched_by_name(family[0][-1], version)
+        if len(family) == 1 and not (is_named and version.is_guess):
             return list(family)
         matches = [
             versions
-            for versions in self._with_list_members(family)
+            for versions in self._with_list_members(family, version)
             if (stored := self._statement(versions)) is None or not stored.conflicts_with(statement)
         ]
-        # An erased allergy conflicts with nothing, but a match by name is better.
-        if is_allergy and statement.name:
+        # An erased entry conflicts with nothing, but a match by name is better.
+        if is_named and statement.name:
             matches = [
                 versions
                 for versions in matches
@@ -139,7 +139,7 @@ class Conflicts:
             ] or matches
         if len(active := [versions for versions in matches if _is_active(versions[-1])]) <= 1 and matches:
             return active or matches[:1]
-        return [] if version.is_guess or is_allergy else list(family)
+        return [] if version.is_guess or is_named else list(family)
 
     def _needs_no_content(
         self,
@@ -151,14 +151,14 @@ class Conflicts:
     ) -> bool:
         if newest.stage is Stage.PRELIMINARY or new.essence == newest.essence:
             return True
-        if new.kind == ALLERGY and version.is_guess:
+        if is_matched_by_name(new, version) and version.is_guess:
             return False
         return is_correction or not _is_active(newest)
 
-    def _with_list_members(self, family: Sequence[Versions]) -> list[Versions]:
-        """Add the other entries of an allergy's list, because a list may repeat a code in a different order."""
+    def _with_list_members(self, family: Sequence[Versions], version: SourceVersion) -> list[Versions]:
+        """Add the other entries of a resource's list, because a list may repeat a code in a different order."""
         newest, members = family[0][-1], list(family[-COMPARED_MAX:])
-        if newest.kind == ALLERGY and newest.group:
+        if is_matched_by_name(newest, version) and newest.group:
             members += [
                 versions
                 for versions in self._index.resources
@@ -196,6 +196,11 @@ class Conflicts:
         stated = next((version for version in reversed(versions) if version.content and version.record), None)
         resource = None if stated is None else self._read(stated)
         return None if resource is None else statement_of(resource)
+
+
+def is_matched_by_name(entry: RecordFingerprint, version: SourceVersion) -> bool:
+    """Return whether a list entry's position means nothing, because its message does not replace the whole list."""
+    return entry.kind == ALLERGY or (entry.kind == "Condition" and version.is_guess)
 
 
 def report_kept_out(changes: DeduplicationResult, record_ids: Collection[bytes]) -> None:

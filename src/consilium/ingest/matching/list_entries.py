@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from consilium.ingest.matching.arrivals import Arrival
 from consilium.ingest.matching.chart_editor import ChartEditor
-from consilium.ingest.matching.conflicts import Placement
+from consilium.ingest.matching.conflicts import Placement, is_matched_by_name
 from consilium.ingest.matching.corrected_details import since_senders_version
 from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, Stage
 from consilium.ingest.matching.record_index import RecordIndex, Versions
@@ -63,8 +63,10 @@ class ListEntries:
         if stated and stated.essence == new.essence and not is_taken:
             return Placement(versions)
         members = self._members(new)
-        # A diagnosis list replaces all of its entries, so their positions matter only if one is erased.
-        if new.kind != ALLERGY and not any(self.is_erased(member.versions) for member in members):
+        # A whole list of diagnoses replaces all of its entries, so their positions matter only if one is erased.
+        if not is_matched_by_name(new, arrival.version) and not any(
+            self.is_erased(member.versions) for member in members
+        ):
             return None
         matches = [member for member in members if self._is_about(member, arrival)]
         if free_matches := [member for member in matches if member.versions[-1].key not in taken_keys]:

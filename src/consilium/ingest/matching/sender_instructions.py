@@ -33,6 +33,10 @@ _OMITTED_ALLERGY: Final = (
     "The sender's latest allergy list omits this allergy. It stays in the chart. If it no longer applies, ask the "
     "sender to delete it or to mark it as inactive."
 )
+_OMITTED_DIAGNOSIS: Final = (
+    "The sender's latest message omits this diagnosis, so it has left the chart. The message has action codes, and may "
+    "list only changes. Set `diagnosis_lists` in the sender's profile, and ask it to resend a diagnosis that still holds."
+)
 _UNKNOWN_PARENT: Final = (
     "The message replaces a document that the chart does not have from this sender. If the chart has that document "
     "under another number, both are current. Ask the sender to cancel the earlier one."
@@ -263,15 +267,22 @@ class SenderInstructions:
             if all(version.group != parent for version in (*stored, *incoming)):
                 self._editor.report(parent, arrival.new, _UNKNOWN_PARENT)
 
-    def review_omitted_allergies(self, source_versions: Sequence[SourceVersion]) -> None:
-        """Report the allergies that a later list omits. Withdraw only entries such as "No known allergies"."""
+    def review_omitted_entries(self, source_versions: Sequence[SourceVersion]) -> None:
+        """Report the entries that a later list omits. Of the allergies, withdraw only "No known allergies" and the like."""
         list_times: dict[bytes, tuple[int, int]] = {}
         for version in source_versions:
             for group in (self._fingerprinter.mark("group", name) for name in version.lists):
                 list_times[group] = max(list_times.get(group, (0, 0)), (version.sent_ms, version.message_ms))
         for versions in filter(None, self._index.resources if list_times else ()):
             newest = versions[-1]
-            if (list_time := list_times.get(newest.group)) is None or is_retracted(newest):
+            if (list_time := list_times.get(newest.group)) is None:
+                continue
+            if newest.kind == "Condition":
+                if newest.stage is not Stage.RETRACTED and newest in self._changes.withdrawn:
+                    omitted = newest._replace(record=newest.earlier)
+                    self._editor.report(newest.earlier, omitted, _OMITTED_DIAGNOSIS)
+                continue
+            if is_retracted(newest):
                 continue
             if newest.sent_at > list_time or (
                 newest.sent_at == list_time and id(versions) in self._editor.batch_resources

@@ -42,7 +42,7 @@ class SourceVersion(NamedTuple):
         is_update: Whether the source says that this version changes an earlier one.
         is_guess: Whether `key` was derived from the content, because the source gave no number.
         cleared: The elements whose earlier values this version deletes (`partial_updates`).
-        lists: The groups that this message repeats without replacing them. A reviewer checks the omitted members.
+        lists: The groups that this message may repeat only in part. A reviewer checks the omitted members.
         parent: The group of the document that this message replaces. A reviewer is told if the chart lacks it.
         statement: What a retracted resource states, which tells it apart from other records with its key.
     """

@@ -294,10 +294,12 @@ class _Message:
             outdated_references = self._outdated_references(
                 key, retained_references, is_ended=topic in retracted_topics, is_erroneous=is_erroneous
             )
-            retractions_by_reference |= {
-                reference: Change(reference, None, is_erroneous, version=version)
-                for reference in outdated_references
-            }
+            for reference in outdated_references:
+                # Deleting one diagnosis does not make the omitted ones wrong, so they keep their history.
+                is_omitted = reference.startswith("Condition/") and topic not in retracted_topics
+                retractions_by_reference[reference] = Change(
+                    reference, None, is_erroneous and not is_omitted, version=version
+                )
         return retractions_by_reference
 
     def _assign_reference(self, resource: Json, resource_key: ResourceKey) -> tuple[Json, str]:

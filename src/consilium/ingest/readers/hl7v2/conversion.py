@@ -102,8 +102,11 @@ class Conversion:
     def _current_segments(self, segment_name: str, is_latest: Callable[[str], bool]) -> list[Segment]:
         """Return the segments with this name, unless they are a snapshot that a later ADT message replaces."""
         current_segments = []
+        is_snapshot = self._message.kind == "ADT" and not (
+            segment_name == "DG1" and self._message.has_diagnosis_changes
+        )
         for segment in self._message.all(segment_name):
-            if self._message.kind != "ADT" or is_latest(identity.snapshot_name(segment)):
+            if not is_snapshot or is_latest(identity.snapshot_name(segment)):
                 current_segments.append(segment)
             else:
                 segment.drop(_SUPERSEDED, is_clinical=False)
@@ -127,6 +130,8 @@ class Conversion:
                     key = identity.list_member(dg1, self._visit_key, self._message.application)
                     if self._message.kind != "ADT":
                         key = ResourceKey(("diagnoses of", *self._subject(order)), key.name)
+                    elif self._message.has_diagnosis_changes:
+                        key = replace(key, is_list=False, is_guess=not dg1.peek(20))
                     yield Draft(
                         conditions.diagnosis(dg1), key, [dg1], confidentiality.of_segments([order.common])
                     )

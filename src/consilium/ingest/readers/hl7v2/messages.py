@@ -63,6 +63,11 @@ class ParsedMessage:
         """Whether messages of this type are converted. Other types are only kept."""
         return self.kind in message_types.CONVERTED
 
+    @property
+    def has_diagnosis_changes(self) -> bool:
+        """Whether its diagnoses are changes to the sender's list, and not the whole list."""
+        return self.profile.diagnosis_lists == "changes"
+
     @cached_property
     def sender(self) -> str:
         """The sending facility, or else the sending application."""

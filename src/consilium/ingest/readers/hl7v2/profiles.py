@@ -28,6 +28,8 @@ class SenderProfile:
         sharing_consent_type: The sender's own code in CON-2 for a consent to sharing, or an empty string.
         opt_in_when: The field values that agree to sharing, such as `CON-11=A`.
         flags: The meaning of the sender's own flags in OBX-8, such as `>=HH`. A later entry overrides an earlier one.
+        diagnosis_lists: `changes` if an ADT message has only the diagnoses that change, `whole` if it has all of them,
+            or an empty string if no profile says so. Such a list counts as whole.
     """
 
     time_zone: ZoneInfo | None = None
@@ -41,6 +43,7 @@ class SenderProfile:
     sharing_consent_type: str = ""
     opt_in_when: tuple[str, ...] = ()
     flags: tuple[str, ...] = ()
+    diagnosis_lists: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +84,7 @@ class SenderProfiles:
             _first([sender.sharing_consent_type for sender in matching_profiles]),
             next((tuple(sender.opt_in_when) for sender in matching_profiles if sender.opt_in_when), ()),
             tuple(entry for sender in reversed(matching_profiles) for entry in sender.flags),
+            _first([sender.diagnosis_lists for sender in matching_profiles]),
         )
 
 

@@ -71,15 +71,15 @@ def replaced_document(message: ParsedMessage) -> KeyParts:
 
 
 def list_keys(message: ParsedMessage) -> dict[KeyParts, ResourceKey]:
-    """Return the lists that an ADT message replaces: its diagnoses, and its allergies only if it deletes them with
-    `AL1|1||""`. A segment with an empty code replaces nothing.
+    """Return the lists that an ADT message replaces. `AL1|1||""` replaces the allergies, and `DG1|1||""` the diagnoses.
+    So does any diagnosis, unless its sender sends only changes. A segment with an empty code replaces nothing.
     """
     if message.kind != "ADT":
         return {}
     segments = [
         dg1
         for dg1 in message.all("DG1")
-        if dg1.has_content(dg1.source(3) + dg1.source(4))
+        if (dg1.has_content(dg1.source(3) + dg1.source(4)) and not message.has_diagnosis_changes)
         or updates.is_null(dg1, 3)
         or updates.is_null(dg1, 4)
     ]
@@ -90,9 +90,19 @@ def list_keys(message: ParsedMessage) -> dict[KeyParts, ResourceKey]:
     return {key.topic: replace(key, is_list=True) for key in member_keys}
 
 
-def repeats_allergies(message: ParsedMessage) -> bool:
-    """Return whether an ADT message lists the allergies that its application knows."""
-    return message.kind == "ADT" and any(al1.has_content(al1.source(3)) for al1 in message.all("AL1"))
+def reviewed_lists(message: ParsedMessage) -> list[KeyParts]:
+    """Return the lists of an ADT message whose omitted entries a reviewer must check.
+
+    Action codes in DG1-21 suggest that a message has only the changes, unless the sender's profile settles that.
+    """
+    if message.kind != "ADT":
+        return []
+    topics = []
+    if any(al1.has_content(al1.source(3)) for al1 in message.all("AL1")):
+        topics.append(identity.allergies(message.application))
+    if not message.profile.diagnosis_lists and any(dg1.peek(21) for dg1 in message.all("DG1")):
+        topics.append(identity.diagnoses(_visit_key(message), message.application))
+    return topics
 
 
 def _visit_key(message: ParsedMessage) -> KeyParts:

@@ -65,13 +65,13 @@ def message_version(message: ParsedMessage) -> SourceVersion:
         StatusChange(_group(message, topic), SUPERSEDED, "")
         for topic in retractions.superseded_documents(message)
     )
-    allergy_list, parent = identity.allergies(message.application), retractions.replaced_document(message)
+    parent = retractions.replaced_document(message)
     return SourceVersion(
         sent_ms=message.issued_ms or 0,
         message_ms=message.sent_ms or 0,
         replaces=groups,
         statuses=statuses,
-        lists=(_group(message, allergy_list),) if retractions.repeats_allergies(message) else (),
+        lists=tuple(_group(message, topic) for topic in retractions.reviewed_lists(message)),
         parent=_group(message, parent) if parent else "",
     )
 
