@@ -19,6 +19,8 @@ begin() {
   chrt --batch --pid 0 "$$" 2>/dev/null || true
 
   export MYPY_CACHE_DIR="${MYPY_CACHE_DIR:-$cache/mypy}"
+  # The wheel that tests/installed builds then reuses the work of scripts/compiled.
+  export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$cache/cargo}"
   users_path="$PATH"
   PATH="$PATH:/usr/sbin:$cache/tools/bin:$cache/debian/usr/bin:$cache/debian/usr/sbin"
   tested_commit="$(current_commit)"

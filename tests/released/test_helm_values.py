@@ -13,7 +13,7 @@ from tests.support.copying import PREVIOUS_RELEASE, RECENT_RELEASES, RELEASE_0_4
 from tests.support.deployed import DEPLOY, program
 from tests.unit.gateway.protocols.smart.hospital import serving
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 CHART = DEPLOY / "helm" / "consilium"
 NOT_STRICT = {"fhir": {"enabled": True}, "backup": {"tokenSecret": "token"}}

@@ -46,7 +46,7 @@ from tests.support.submitted_operations import submitted_operations
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.sources import NORA, Sources, observation
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 CODE_SYSTEMS = "http://terminology.hl7.org/CodeSystem"
 

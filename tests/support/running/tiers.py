@@ -41,6 +41,7 @@ PARTS = {
     "cluster-g-z": r"tests/cluster/",
     "crashes": r"tests/safety/",
     "simulation": r"tests/simulation/",
+    "gateway": r"tests/unit/(gateway|ingest)/",
     "other": r"",
 }
 """The parts in which `.ci/full` runs the extended tier. A file belongs to the first part that matches its path."""

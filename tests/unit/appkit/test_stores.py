@@ -11,6 +11,8 @@ from consilium.client.wallet import Wallet
 from consilium.database import StoreSchema, open_database
 from tests.support.databases import institution_config
 
+pytestmark = pytest.mark.extended
+
 SCHEMA = StoreSchema("empty")
 
 

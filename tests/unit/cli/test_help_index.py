@@ -15,7 +15,7 @@ from consilium.cli import help_index, main
 from consilium.client.address_book import AddressBook
 from tests.support.tables import for_each
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 DESCRIBED = json.loads(help_index.FILE.read_text("utf-8"))
 COMMANDS = [(*filter(None, [group]), *name.split()) for group in DESCRIBED for name in DESCRIBED[group]]
@@ -62,7 +62,6 @@ def test_nothing_heavy_is_imported_for_help(arguments: list[str]) -> None:
     assert said.stderr.rpartition("\n")[2] == ""
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("line", "offered"),
     [

@@ -8,7 +8,11 @@ from consilium.ingest.review.store import ReviewQueue
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.sources import Sources, hl7, report
 
-pytestmark = [pytest.mark.integration, pytest.mark.parametrize("route", ["file", "mllp"])]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.parametrize("route", ["file", "mllp"]),
+    pytest.mark.extended,
+]
 
 POTASSIUM, SODIUM = "2823-3", "2951-2"
 

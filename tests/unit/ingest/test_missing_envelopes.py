@@ -33,7 +33,7 @@ from tests.unit.ingest.repair_fixtures import (
 )
 from tests.unit.ingest.sources import NORA, Sources, export, observation, person
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 BARE_PENICILLIN = "AL1|1|DA|7980^Penicillin G^RXNORM"
 DEAD = "20260309|Y"
@@ -84,7 +84,6 @@ async def test_a_routine_update_waits_and_keeps_a_reaction_and_a_death(sources):
         (DEAD, [("|N", False), ("", False)]),
     ],
 )
-@pytest.mark.extended
 async def test_a_death_and_its_correction_count_while_updates_wait(sources, recorded_death, updates):
     await send(sources, "mllp", adt(1, death=recorded_death))
     account, notices = sources.account(), notices_of(sources)
@@ -173,7 +172,6 @@ async def test_work_waits_for_an_unreadable_record_only_until_it_is_lost(sources
         assert await read_own_record(sources.session, patient_id) is None
 
 
-@pytest.mark.extended
 async def test_a_queued_death_ends_if_a_newer_file_overtakes_it(sources):
     def version(day, **fields):
         return NORA | {"meta": {"lastUpdated": f"2026-03-0{day}T00:00:00Z"}} | fields

@@ -9,7 +9,11 @@ from consilium.ingest.review.store import ReviewQueue
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.sources import Sources, hl7, report
 
-pytestmark = [pytest.mark.integration, pytest.mark.parametrize("route", ["file", "mllp"])]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.parametrize("route", ["file", "mllp"]),
+    pytest.mark.extended,
+]
 
 HUSBAND = (
     "NK1|1|Gale^Tom|SPO^Spouse^HL70063|4 Elm Road^^Leeds|555-0101|555-0102|C^Emergency Contact^HL70131|20100501"

@@ -22,7 +22,7 @@ from tests.unit.ingest.queue.pipeline_fixtures import database_setting as databa
 from tests.unit.ingest.repair_fixtures import current_facts, repair, send
 from tests.unit.ingest.sources import NORA, Sources, observation
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 @pytest.fixture

@@ -38,7 +38,7 @@ from tests.unit.gateway.protocols.writes.desk import desk_at
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.sources import NORA, Sources, hl7
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 TERMS = "http://terminology.hl7.org/CodeSystem/"
 DENY = {"type": "deny"}

@@ -25,7 +25,7 @@ from consilium.storage.vault.port import PIECE_BYTES, check_all
 from consilium.storage.vault.salvage import LOST_FOLDER, SALVAGED_FILE, open_vault
 from consilium.storage.vault.streams import TABLE_BYTES
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 BUFFER_BYTES = 2 * PIECE_BYTES
 LARGE = os.urandom(5 * PIECE_BYTES + 17)
@@ -108,7 +108,6 @@ def usable(folder: Path, cut: Cut, *, honest: bool = True) -> None:
     LevelKV(folder).close()
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("share", [0.0, 0.3, 0.8])
 @pytest.mark.parametrize("loss", [_zeros, _holes, _short, _garbage])
 def test_the_vault_is_usable_after_power_loss_during_an_upload(

@@ -22,7 +22,7 @@ from consilium.cli.doctor.machine import Machine, files_max, sync_ms
 from consilium.node.stores.space import Space, check_disk_space
 from consilium.runtime.net.ports import LOOPBACK
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 ON_LINUX = pytest.mark.skipif(sys.platform != "linux", reason="elsewhere processes are not seen")
 WITHOUT_ED25519 = """\
@@ -111,7 +111,6 @@ def test_doctor_suggests_another_rpc_port_if_the_port_is_taken(sick: Any) -> Non
     assert "is taken by" in finding.detail
 
 
-@pytest.mark.extended
 @ON_LINUX
 def test_doctor_suggests_killing_the_process_on_the_p2p_port(sick: Any) -> None:
     listens = "import socket, sys; s = socket.create_server(('127.0.0.1', int(sys.argv[1])))"

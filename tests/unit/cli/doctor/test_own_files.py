@@ -17,7 +17,7 @@ from consilium.runtime.clock import CLOCK_VARIABLE
 from consilium.runtime.locks import folder_lock
 from consilium.testkit.cluster.folder import create_cluster
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def edit(path: Path, old: str, new: str) -> None:

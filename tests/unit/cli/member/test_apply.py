@@ -22,7 +22,7 @@ from consilium.node.membership.genesis import ceremony
 from tests.unit.cli.member.member_fixtures import HEAD, between_passes, contents_of, error_of, write_member
 from tests.unit.cli.node.database_fixtures import new_node, run
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 NETWORK = '[network]\nfounders = "network.toml"\n[backup]\ntarget = "backups"\n'
 STAFF = '[staff]\nfile = "staff.csv"\n'
@@ -100,7 +100,6 @@ def test_plan_changes_nothing_and_says_what_apply_then_does(file):
     assert run("apply", file, "--until-done", "--prune", status=2)["error"]["code"] == "cli.bad_value"
 
 
-@pytest.mark.extended
 def test_a_run_that_is_interrupted_after_every_change_reaches_the_same_member(file, monkeypatch):
     change = Run.change
 
@@ -123,7 +122,6 @@ def test_a_run_that_is_interrupted_after_every_change_reaches_the_same_member(fi
     )
 
 
-@pytest.mark.extended
 def test_nothing_is_removed_without_prune(file):
     settle(file)
     folder = file.with_name("node")
@@ -149,7 +147,6 @@ def edit(path, old, new):
     path.write_text(path.read_text().replace(old, new))
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("options", [["--until-done"], ["--wait", "1m"]])
 def test_a_waiting_run_joins_from_a_late_founders_file_only_if_it_has_a_chain_id(file, monkeypatch, options):
     path = file.with_name("network.toml")
@@ -165,7 +162,6 @@ def test_a_waiting_run_joins_from_a_late_founders_file_only_if_it_has_a_chain_id
     assert run("apply", file, *options, status=3)["chain_id"] == chain_id
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("name", "old", "new"),
     [
@@ -185,7 +181,6 @@ def test_a_waiting_run_applies_no_draft(file, monkeypatch, name, old, new):
     )
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("command", "change"),
     [
@@ -202,7 +197,6 @@ def test_a_waiting_run_reverts_no_change_by_hand(file, monkeypatch, command, cha
     assert run("plan", file)["changes"] == [change]
 
 
-@pytest.mark.extended
 def test_with_json_a_waiting_run_prints_each_change_once_on_standard_error(file, monkeypatch):
     between_passes(monkeypatch, lambda: None, lambda: None)
     result = CliRunner().invoke(app, ["apply", str(file), "--until-done", "--json"])
@@ -212,7 +206,6 @@ def test_with_json_a_waiting_run_prints_each_change_once_on_standard_error(file,
         assert result.stderr.count(sentence) == 1
 
 
-@pytest.mark.extended
 def test_a_node_with_another_genesis_is_reported_and_can_join_again(file):
     settle(file)
     folder, path = file.with_name("node"), file.with_name("network.toml")

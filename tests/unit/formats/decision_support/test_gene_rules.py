@@ -8,6 +8,8 @@ import pytest
 from consilium.formats import decision_support as cds
 from tests.unit.formats.decision_support.examples import DRUG_GENES, check, concept, kinds, phenotype
 
+pytestmark = pytest.mark.extended
+
 POOR = phenotype("CYP2C19", "Poor Metabolizer")
 GENE = {
     "code": concept("loinc|48018-6"),

@@ -17,7 +17,11 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.synthetic.studies import generate_study
 from tests.support.dicom_samples import SAMPLES, VALID
 
-pytestmark = [pytest.mark.integration, pytest.mark.filterwarnings("ignore::UserWarning:pydicom")]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.filterwarnings("ignore::UserWarning:pydicom"),
+    pytest.mark.extended,
+]
 
 
 def read(file):

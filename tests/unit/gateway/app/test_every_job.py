@@ -26,7 +26,7 @@ from tests.support.jobs import failed_codes
 from tests.unit.gateway.app.job_cases import CASES
 from tests.unit.gateway.protocols.smart.directory_fixtures import with_directory
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 WITHOUT_ITEMS = {
     "audit.retention",

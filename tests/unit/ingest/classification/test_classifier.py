@@ -33,6 +33,8 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.synthetic.labelled import generate_labelled
 from consilium.testkit.synthetic.patients import generate_population
 
+pytestmark = pytest.mark.extended
+
 
 def count_rules(classified: Iterable[Classified]) -> dict[str, int]:
     """Return the number of resources that each rule matched."""

@@ -28,7 +28,7 @@ from consilium.ingest.readers.input_files import read_chart
 from tests.unit.ingest.classification.pdf_files import pdf
 from tests.unit.ingest.sources import hl7
 
-pytestmark = pytest.mark.integration  # A process of its own reads each PDF or RTF file.
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 SCREENING = network_table().with_screening(True)
 ORDINARY, SENSITIVE = "Stop ramipril and metformin.", "She takes Biktarvy for her HIV infection."
@@ -202,7 +202,6 @@ def test_an_unread_part_keeps_a_letter_restricted_until_staff_clear_it(name):
     assert categories(UNREAD[name] | {"meta": label("N")}) == GENERAL
 
 
-@pytest.mark.extended
 def test_a_compressed_bomb_ends_within_the_limits():
     compressor = zlib.compressobj(1)
     stream = b"".join(compressor.compress(b"q Q " * 2**20) for _ in range(15)) + compressor.flush()

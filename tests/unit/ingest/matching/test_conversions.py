@@ -12,7 +12,7 @@ from consilium.ingest.readers.original import original_document
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.sources import NORA, Sources, allergies, observation, report
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 POTASSIUM, SODIUM = "2823-3", "2951-2"
 AUTHORITY, NUMBER = NORA["identifier"][0]["system"], NORA["identifier"][0]["value"]

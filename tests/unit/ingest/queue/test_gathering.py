@@ -26,7 +26,7 @@ from tests.unit.ingest.queue.pipeline_fixtures import (
 )
 from tests.unit.ingest.readers.hl7v2.messages import PERSON, admission, message, result, segment
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 POLL = Retry(first_s=0.01, max_s=0.1, within_s=WITHIN_S)
 STRANGER = PERSON | {3: "4712^^^KH&1.2.276.0.99999.1&ISO^MR", 5: "Okafor^Nia", 7: "19910217", 8: "F"}

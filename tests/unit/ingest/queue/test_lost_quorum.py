@@ -11,7 +11,7 @@ from tests.unit.ingest.queue.outages import Outage
 from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.sources import NORA, Sources, allergies, observation
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 @pytest.mark.parametrize("restarts", [False, True])

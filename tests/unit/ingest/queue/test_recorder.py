@@ -28,7 +28,7 @@ from tests.unit.ingest.queue.pipeline_fixtures import (
 )
 from tests.unit.ingest.queue.recorder_fixtures import cut_off
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 _keys = itertools.count()
 
@@ -66,7 +66,6 @@ CUTS = [
 ]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("cuts", CUTS, ids="+".join)
 @pytest.mark.parametrize("is_at_once", [True, False], ids=["deleted at once", "deleted later"])
 async def test_deletions_are_applied_despite_interruptions(opened, monkeypatch, cuts, is_at_once):

@@ -28,7 +28,7 @@ from tests.unit.contracts.golden_erasure_cases import erasing
 from tests.unit.node.app.retention_expiry_fixtures import chain_of
 from tests.unit.node.app.wiring_fixtures import folder as folder, started
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 ERRORS = [KeyError("bug"), Refused("database.damaged"), Refused("database.unreachable")]
 POLL = Retry(first_s=0.1, within_s=30)

@@ -13,7 +13,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.backup import create, key_store
 from consilium.node.backup.verify import backup_state
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 ADA, BEA = b"a" * 16, b"b" * 16
 
@@ -178,7 +178,6 @@ def test_each_of_several_rules_keeps_its_own_key(database):
     ],
     ids=lambda crash: crash[1] if crash else "no crash",
 )
-@pytest.mark.extended
 def test_a_releases_rows_are_backed_up_under_store_keys_before_the_old_key_is_destroyed(
     institution, monkeypatch, crash
 ):

@@ -24,7 +24,7 @@ from tests.unit.node.custody.envelope_repair_fixtures import (
 from tests.unit.node.custody.eraser_fixtures import of_patient, of_record
 from tests.unit.node.custody.replication_fixtures import COMPARTMENT, ERASURE, Chain, Node, rounds, sealed
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 pytest.importorskip("aiobotocore", reason="the s3 extra is not installed")
 
@@ -49,7 +49,6 @@ def author(store: Store, chain: Chain) -> Iterator[Node]:
     bucket.close()
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("fault", "back"), [("silent", False), ("fails_all", ""), ("keeps", set()), ("locked", set())]
 )

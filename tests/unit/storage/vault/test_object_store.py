@@ -22,7 +22,7 @@ from consilium.storage.vault.s3 import S3Vault, name_of
 from tests.support.servers.certificates import self_signed
 from tests.support.servers.s3_mock import Dialect, Store, s3_mock
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 pytest.importorskip("aiobotocore", reason="the s3 extra is not installed")
 
@@ -108,7 +108,6 @@ DIALECTS = {
 }
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("dialect", DIALECTS.values(), ids=DIALECTS)
 @pytest.mark.usefixtures("small_parts")
 def test_every_store_variant_supports_put_get_and_erase(dialect: dict[str, object]) -> None:
@@ -129,7 +128,6 @@ def test_every_store_variant_supports_put_get_and_erase(dialect: dict[str, objec
 # ---- erasing
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("fault", ["locked", "keeps"])
 @pytest.mark.parametrize("versions", ["", "Enabled"])
 def test_an_erasure_is_incomplete_until_the_store_has_deleted_the_object(fault: str, versions: str) -> None:
@@ -310,7 +308,6 @@ def test_a_vault_opens_while_its_store_is_unreachable() -> None:
         bucket.close()
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("fault", ["silent", "dribbles"])
 def test_calls_to_an_unresponsive_store_time_out(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(object_client, "WATCH_AWAY_S", 0.05)

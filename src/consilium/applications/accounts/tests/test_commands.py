@@ -31,7 +31,7 @@ from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import MemoryNetwork, later
 from tests.unit.config.strict_fixtures import in_strict_mode
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 PASSPHRASE = "a sentence of words"
 NORTH, SOUTH, WEST = (wallet_of(f"institution {number}").identity.hex() for number in range(3))

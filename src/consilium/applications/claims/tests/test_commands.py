@@ -57,7 +57,7 @@ from consilium.applications.claims.tests.town import (
 from consilium.database import open_at
 from consilium.ledger.errors import Refused
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 CARDS = tuple(map(known_card, IDS))

@@ -12,6 +12,8 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import network
 from tests.support import lost_work
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.integration
 @pytest.mark.parametrize("has_card", [True, False])

@@ -19,7 +19,7 @@ from consilium.applications.claims.workflows.billing import Billing
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import network
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 PAYMENT = patient_payments.NewPatientPayment(100, TODAY, "cash")
 

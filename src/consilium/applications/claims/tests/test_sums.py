@@ -42,6 +42,8 @@ from consilium.applications.claims.tests.resources import (
 from consilium.ledger.errors import Refused
 from tests.conftest import test_data as test_data
 
+pytestmark = pytest.mark.extended
+
 
 def bill(*items: Json, **other: Any) -> ClaimDocument:
     return fhir.read_bills(raw(claim(*items, **other)))[0]

@@ -36,6 +36,8 @@ from consilium.ledger import codec
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import Actor, ContractHarness
 
+pytestmark = pytest.mark.extended
+
 HOUR_MS = DAY_MS // 24
 SITTING_MS = 60_000
 CLINICS = tuple(w.actor(f"clinic {number}") for number in range(4))

@@ -21,7 +21,7 @@ from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import code_of, network
 from tests.support.chain_observer import mentioning
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 PEOPLE = [generated(6, seed) for seed in range(3)]
 

@@ -17,7 +17,7 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 COST = 2_000_000
 FREE = {"columns": COLUMNS}

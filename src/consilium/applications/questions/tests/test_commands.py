@@ -20,7 +20,7 @@ from consilium.testkit.memory.chain import START_MS
 from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import MemoryNetwork
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 AT = ("--shelf", "shelf", "--until", "90d")
 

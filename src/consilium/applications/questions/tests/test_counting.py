@@ -14,7 +14,7 @@ from consilium.applications.questions.model.privacy_budget import epsilon_of_gau
 from consilium.applications.questions.tests.epsilon import epsilon_of_laplace, epsilon_of_rho
 from consilium.ledger.errors import Refused
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 NASTY = "x'); drop table people; --"
 COLUMNS: dict[str, Any] = {"site": {}, "age": {"from": 0, "to": 100}, "ill": {"several": True}}

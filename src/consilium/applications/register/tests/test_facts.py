@@ -32,6 +32,8 @@ from tests.web.conftest import (
     web_packages as web_packages,
 )
 
+pytestmark = pytest.mark.extended
+
 DRAWN = 400
 SOONER = {**PAIN, "timeFrame": "4 weeks"}
 STAY = {"measure": "Days in hospital", "timeFrame": "6 months"}

@@ -20,7 +20,7 @@ from consilium.testkit.memory.cached_node import CachedNode
 from consilium.testkit.memory.chain import START_MS, wallet_of
 from consilium.testkit.memory.network import MemoryNetwork
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 MAKER, LINDEN, HARBOUR = (("--book", f"{number}.sqlite") for number in range(3))
 THE_LOT = f"(01){GTIN}(10){LOT}"

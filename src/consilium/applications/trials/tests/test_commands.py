@@ -23,6 +23,8 @@ from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import MemoryNetwork, later
 from tests.unit.config.strict_fixtures import in_strict_mode
 
+pytestmark = pytest.mark.extended
+
 
 class Site(MemoryNode):
     def institution(self) -> Wallet:

@@ -19,7 +19,7 @@ from consilium.node.services.patient_index.tag_service import NONCE_KEPT_MS, UNU
 from consilium.testkit.memory.network import DAY_MS, code_of, later, network
 from tests.unit.node.services.patient_index.founders import founders
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 ADA = official_number("gb-nhs", "943 476 5919")
 BEN = official_number("gb-nhs", "401 023 2137")

@@ -25,6 +25,8 @@ from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import DAY_MS, code_of, network
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize(
     ("said", "is_fit"),

@@ -34,7 +34,7 @@ from tests.support.servers.certificates import self_signed
 from tests.unit.client.rpc.failover_fixtures import silent
 from tests.unit.node.fake_node import FakeNode
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 TOKEN = "t" * 32
 SIZE = 900_017

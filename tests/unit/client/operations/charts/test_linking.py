@@ -43,7 +43,7 @@ from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import HEADER, MemoryNetwork, empty_network, note
 from tests.support.quantum_chain import break_keys, chain_of, confirms_link, copied_denial_id
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 DAY_MS = 24 * 60 * 60 * 1000
 
@@ -205,7 +205,6 @@ async def test_linking_again_changes_nothing(two: Two) -> None:
     assert await history.consents_of(two.care.rpc, two.eve.identity) == consents  # type: ignore[arg-type]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("at", range(0, 120, 9))
 async def test_interrupted_linking_resumes(two: Two, at: int) -> None:
     await two.deny(two.ada, two.care.west)
@@ -513,7 +512,6 @@ async def test_a_link_ends_even_if_a_legal_hold_retains_its_record(two: Two) -> 
     assert await linking.links_of(two.care.north, two.ada) == []
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("at", range(0, 96, 8))
 async def test_interrupted_unlinking_resumes(two: Two, at: int) -> None:
     await two.deny(two.ada, two.care.west)
@@ -590,7 +588,7 @@ async def test_an_erasure_finds_her_own_link_although_the_chart_does_not_open(tw
     assert (result.linked_accounts, result.has_unread_links) == ((two.eve.identity,), True)
 
 
-@pytest.mark.parametrize("delay_s", [0, pytest.param(3_600, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("delay_s", [0, 3_600])
 async def test_an_erasure_names_the_merged_accounts_unless_the_members_are_too_slow(
     two, monkeypatch, delay_s
 ):

@@ -20,7 +20,7 @@ from consilium.testkit.memory.network import code_of, network, staff
 from tests.unit.client.rpc.failover_fixtures import silent
 from tests.unit.node.services.patient_index.founders import QUESTIONS_PER_DAY, Founders, founders
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 NUMBER = official_number("gb-nhs", "943 476 5919")
 OTHER = official_number("us-ssn", "536-22-8143")

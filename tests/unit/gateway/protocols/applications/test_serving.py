@@ -22,7 +22,7 @@ from consilium.runtime.decision_cache import evict_everywhere
 from consilium.testkit.memory.chain import wallet_of
 from tests.unit.gateway.shared.gate.every_route_fixtures import complete_gateway
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 NAME = "claims"
 """The network must run an application of this name. Its real routes play no part."""

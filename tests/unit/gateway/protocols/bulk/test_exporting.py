@@ -47,7 +47,7 @@ from tests.unit.gateway.protocols.bulk.some_charts import (
 )
 from tests.unit.gateway.stored import count, stored_bytes
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 async def notes(made, manifest: dict) -> list[dict]:

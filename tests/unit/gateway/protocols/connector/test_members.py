@@ -12,7 +12,7 @@ from consilium.ledger.errors import Refused
 from tests.support.tables import for_each
 from tests.unit.gateway.protocols.connector.conftest import allergy, patient
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 NUMBER = {"system": "urn:mrn", "value": "a-1"}
 CONTAINED = [{"resourceType": "Patient", "id": "inside", "identifier": [NUMBER]}]
@@ -51,7 +51,6 @@ def put_list(hospital, *members, kind="Group", **more) -> str:
     return f"{kind}/list"
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(("kind", "can_export"), [("Group", False), ("List", True)])
 @pytest.mark.parametrize("member", [*MEMBERS.values(), WITHOUT_SYSTEM], ids=[*MEMBERS, "no system"])
 async def test_an_opted_out_patient_is_not_imported_until_the_opt_out_is_withdrawn(

@@ -20,7 +20,7 @@ from tests.support.servers.certificates import self_signed
 from tests.support.servers.hospital_server import Hospital
 from tests.unit.gateway.protocols.connector.conftest import KeepingRoad, allergy, patient
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def once(answer: Callable[[web.Request], web.StreamResponse], path: str = "/fhir/Patient", times: int = 1):
@@ -214,7 +214,6 @@ async def test_an_untrusted_certificate_is_reported(hospital: Hospital, follow, 
     await runner.cleanup()
 
 
-@pytest.mark.extended
 async def test_an_export_with_a_missing_file_is_requested_again(
     hospital: Hospital, road: KeepingRoad, follow
 ) -> None:
@@ -230,7 +229,6 @@ async def test_an_export_with_a_missing_file_is_requested_again(
     assert len(hospital.exports) == 2
 
 
-@pytest.mark.extended
 async def test_another_process_resumes_a_running_export(
     hospital: Hospital, road: KeepingRoad, follow
 ) -> None:

@@ -16,7 +16,7 @@ from consilium.ingest.review.items import Decision, State
 from consilium.ledger.errors import Refused
 from tests.unit.gateway.protocols.connector.conftest import allergy, patient
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 @pytest.fixture
@@ -112,7 +112,6 @@ async def test_an_entry_without_an_id_is_held_in_the_review_queue(hospital, foll
     }
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("issue", "is_failure"),
     [

@@ -13,10 +13,9 @@ from consilium.ledger.errors import Refused
 from tests.support.servers.hospital_server import Hospital
 from tests.unit.gateway.protocols.connector.conftest import KeepingRoad, allergy, patient
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("can_export", [False, True])
 async def test_existing_and_new_resources_are_imported_once(
     hospital: Hospital, road: KeepingRoad, follow, can_export
@@ -36,7 +35,6 @@ async def test_existing_and_new_resources_are_imported_once(
     assert road.stands["Condition/c3"]["note"] == [{"text": "milder"}]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("way", ["history", "deleted", "comparison"])
 async def test_a_deleted_resource_is_retracted(hospital: Hospital, road: KeepingRoad, follow, way) -> None:
     hospital.has_history, hospital.can_export = way == "history", way == "deleted"

@@ -13,7 +13,7 @@ from consilium.ledger.errors import Refused
 from tests.support.jobs import failed_codes
 from tests.unit.gateway.protocols.writes.desk import person, pulse
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 @pytest.fixture

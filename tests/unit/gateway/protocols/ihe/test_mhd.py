@@ -10,7 +10,7 @@ import pytest
 from consilium.contracts.records.records import RECORDS
 from tests.unit.gateway.protocols.writes.desk import MRN, entry, person
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 MHD = "https://profiles.ihe.net/ITI/MHD/StructureDefinition"
 NORMAL = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "N"}
@@ -125,7 +125,6 @@ LIST_SEARCHES = {
 }
 
 
-@pytest.mark.extended
 async def test_a_consumer_finds_and_retrieves_a_provided_document(desk, fhir_validator):
     await desk.put(person("p1", "81221"))
     response = await provide(desk, submission())
@@ -214,7 +213,6 @@ async def test_a_submission_can_include_its_patient_and_a_folder(desk):
     assert len(await desk.search(f"List?patient.identifier={MRN}|81221&code=folder&status=current")) == 1
 
 
-@pytest.mark.extended
 async def test_a_faulty_submission_gets_its_xds_error_and_stores_nothing(desk, fhir_validator):
     await desk.put(person("p1", "81221"))
     good, twin = submission(), submission(2, masterIdentifier=submission()[1]["resource"]["masterIdentifier"])

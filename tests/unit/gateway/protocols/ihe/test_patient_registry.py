@@ -35,7 +35,7 @@ from tests.support.databases import institution_config
 from tests.unit.gateway.protocols.ihe.record_moves_fixtures import chart, send_message
 from tests.unit.gateway.protocols.writes.desk import RECORDED_WITHIN_S, person
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def registry_of(desk):
@@ -189,7 +189,6 @@ async def test_a_fhir_sender_that_replaces_a_correction_is_reported(desk):
     assert notices_of(desk, account) == [CORRECTION_REPLACED]
 
 
-@pytest.mark.extended
 async def test_a_common_name_is_found_despite_a_mistyped_birth_date(desk):
     def maria(born):
         return {"name": [{"family": "Garcia", "given": ["Maria"]}], "birthDate": str(born)}

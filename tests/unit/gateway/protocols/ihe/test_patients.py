@@ -23,7 +23,7 @@ from consilium.testkit.memory.chain import wallet_of
 from tests.unit.gateway.endpoints import chart_of
 from tests.unit.gateway.protocols.writes.desk import FHIR, MRN, person, pulse
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 RED, BLUE = "urn:oid:2.999.20.1", "urn:oid:2.999.20.2"
 NORA = {
@@ -80,7 +80,6 @@ async def people(desk):
     return ids
 
 
-@pytest.mark.extended
 async def test_every_pdqm_and_us_core_parameter_finds_a_patient(desk, people, fhir_validator):
     nora, ben = people
     with mock.patch.object(chart_records, "_read_own", wraps=chart_records._read_own) as reads:
@@ -124,7 +123,6 @@ async def test_every_pdqm_and_us_core_parameter_finds_a_patient(desk, people, fh
         await fhir_validator.check(resource)
 
 
-@pytest.mark.extended
 async def test_the_pixm_query_returns_other_identifiers_or_the_prescribed_error(desk, people, fhir_validator):
     nora, _ = people
     assert await pix(desk, f"{RED}|R-94") == {"81221", nora}
@@ -194,7 +192,6 @@ async def test_a_shared_identifier_is_not_cross_referenced(desk):
     assert issue(await desk.endpoint.get(f"{PIX}{RED}|R-94", 409))[1] == "multiple-matches"
 
 
-@pytest.mark.extended
 async def test_match_returns_the_demographics_of_the_institutions_own_patient(desk, people, fhir_validator):
     asked = {name: NORA[name] for name in ("resourceType", "identifier", "birthDate")}
     _, bundle = await desk.send("POST", "Patient/$match?count=5", asked, 200)

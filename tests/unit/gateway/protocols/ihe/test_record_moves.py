@@ -21,7 +21,7 @@ from consilium.testkit.memory.chain import wallet_of
 from tests.unit.gateway.protocols.ihe.record_moves_fixtures import chart, record_of, send_message
 from tests.unit.gateway.protocols.writes.desk import entry, person, pulse
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 async def staff(desk, method, path, body=None, status=200):

@@ -20,7 +20,7 @@ from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import DAY_MS
 from tests.unit.gateway.protocols.patient_apps.gateway import PORTAL, record
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 EVERYTHING = "patient/*.rs"
 sqlite_only = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)

@@ -8,7 +8,11 @@ from consilium.contracts.network import quotas
 from consilium.ledger.errors import Refused
 from tests.unit.gateway.protocols.patient_apps.gateway import add_records, record
 
-pytestmark = [pytest.mark.integration, pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.parametrize("database_url", ["sqlite"], indirect=True),
+    pytest.mark.extended,
+]
 
 PROCEDURES = {f"procedure-{number}" for number in range(40)}
 

@@ -15,7 +15,11 @@ from consilium.gateway.protocols.smart.clients import digest_secret
 from consilium.testkit.memory.network import DAY_MS
 from tests.unit.gateway.protocols.patient_apps.gateway import CATEGORY, PROBLEMS, patient_app
 
-pytestmark = [pytest.mark.integration, pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.parametrize("database_url", ["sqlite"], indirect=True),
+    pytest.mark.extended,
+]
 
 SECRET = "a-secret-of-the-app"
 
@@ -151,7 +155,6 @@ async def erase_patient(care):
     await erasure.request(care.patient, "consent-withdrawn")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("end", [dismiss_guests, revoke_consents, erase_patient])
 async def test_the_patient_ends_access_although_the_chart_is_cached(gateway, end):
     # The first failed use deletes a grant, so each kind of use gets a grant of its own.

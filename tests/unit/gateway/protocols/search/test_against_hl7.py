@@ -15,7 +15,7 @@ from tests.unit.gateway.endpoints import chart_of
 from tests.unit.gateway.protocols.search import twin
 from tests.unit.gateway.protocols.search.values import values_for
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 VALUES_EACH = 12
 """So many values are tried for each parameter."""
@@ -79,7 +79,6 @@ def expectations(parameter, has):
         )
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("seed", [1, 6])
 def test_every_parameter_finds_what_hl7s_expression_finds(seed):
     differing, fruitful = differences(chart_of(generate_bundle(seed, 80)))

@@ -20,7 +20,7 @@ from tests.support.jobs import failed_codes
 from tests.unit.gateway.protocols.smart.directory_fixtures import GROUP_ROLES, ONLINE, with_directory
 from tests.unit.gateway.protocols.smart.hospital import BACK
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 @pytest.fixture(autouse=True)
@@ -180,7 +180,6 @@ async def test_an_idle_login_continues_during_an_outage_of_the_provider(north):
     assert await north.code_of(tokens["access_token"]) == "gateway.unauthorised"
 
 
-@pytest.mark.extended
 async def test_a_long_idle_login_waits_for_the_end_of_the_providers_outage(north):
     tokens = await idle_login(north)
     await north.forward(31 * 60)

@@ -20,7 +20,7 @@ from tests.unit.gateway.endpoints import CLINIC, PATIENT, chart_of, written_of
 from tests.unit.gateway.protocols.subscriptions.desk import END_S, FakeLedger, FakeRpc, desk, hook, said
 from tests.unit.gateway.stored import stored_bytes
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 OTHER = b"O" * 16
 UUID = "0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7c01"
@@ -310,7 +310,6 @@ async def test_a_result_for_the_institutions_own_order_triggers_a_notification(
         assert (await one.hook.next())["events"] == wanted
 
 
-@pytest.mark.extended
 async def test_a_proposed_consent_triggers_a_notification(database, monkeypatch: pytest.MonkeyPatch) -> None:
     """The one that waited before anybody subscribed is no news."""
     drafts = Drafts(database)

@@ -25,7 +25,7 @@ from consilium.ledger.errors import Refused
 from tests.support.jobs import failed_codes
 from tests.unit.gateway.protocols.writes.desk import open_desk
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 HIV_LABEL = {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}]}
 

@@ -16,7 +16,7 @@ from consilium.ingest.validation.structure import check_resource
 from tests.unit.gateway.protocols.writes.desk import MRN, PATCH, entry, person, pulse
 from tests.unit.gateway.protocols.writes.own_ids_fixtures import before_and_after, desk as desk
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 LAB = "urn:oid:2.999.7.9"
 XML = {"Content-Type": "application/fhir+xml"}

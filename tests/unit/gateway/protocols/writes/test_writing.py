@@ -18,7 +18,7 @@ from tests.support.tables import for_each
 from tests.unit.gateway.endpoints import FakeCharts, chart_of
 from tests.unit.gateway.protocols.writes.desk import FHIR, PATCH, Desk, open_desk
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 @pytest.fixture

@@ -26,7 +26,7 @@ from tests.unit.gateway.workflows.exchange.reception_fixtures import (  # noqa: 
     transact,
 )
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def form(decision="agreed", **fields):

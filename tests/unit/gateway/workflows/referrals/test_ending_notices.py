@@ -19,7 +19,7 @@ from consilium.ingest.matching.journal import IntakeJournal
 from tests.support.databases import institution_config
 from tests.support.jobs import due_values
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 ADA, REQUEST, ENDING, NORTH, SOUTH = (letter * 16 for letter in (b"a", b"r", b"e", b"n", b"s"))
 ORDER = Version(REQUEST, REQUEST, 0, DAY_MS, False, status="active", title="Electrolytes", is_addressed=True)

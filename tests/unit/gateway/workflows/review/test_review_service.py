@@ -39,7 +39,7 @@ from tests.unit.ingest.queue.pipeline_fixtures import (
 )
 from tests.unit.ingest.readers.hl7v2.messages import message, result
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 MIXED_UP = INES | {3: NORA[3]}
 
@@ -246,7 +246,6 @@ async def test_after_an_undo_a_merged_number_no_longer_reaches_the_account(offic
     assert len(list(office.wallets.accounts())) == 2
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("retired_details", [{5: NORA[5]}, {}], ids=["same name", "another name"])
 async def test_a_result_with_both_merged_numbers_is_recorded_and_an_undo_asks_about_it(
     office, retired_details
@@ -269,7 +268,6 @@ async def test_a_result_with_both_merged_numbers_is_recorded_and_an_undo_asks_ab
     assert (final[0], final[1] > after[1]) == (after[0], True)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("way_in", ["file", "rest", "connector"])
 async def test_fhir_with_both_merged_numbers_is_recorded_and_teaches_neither_account_the_other_number(
     office, way_in

@@ -29,7 +29,7 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, later, network, staff
 from tests.unit.gateway.stored import stored_bytes
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 PATIENT = "ab" * 16
 

@@ -49,7 +49,7 @@ from tests.unit.contracts.golden_writing_cases import contributing
 from tests.unit.contracts.people.representation_fixtures import activate
 from tests.unit.contracts.records.records_fixtures import _SHARED
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 HOUR_MS = 3_600_000
 ADDRESS = "petra.canary@mail.example"
