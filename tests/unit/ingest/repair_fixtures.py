@@ -13,7 +13,6 @@ from consilium.ingest.intake import ExternalAccount, Intake
 from consilium.ingest.matching import catching_up
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.queue.accounts import Accounts
-from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES
 from consilium.ledger.errors import Refused
 from tests.unit.ingest.correction_cases import facts
 
@@ -35,7 +34,7 @@ async def repair(sources, *, apply=True):
     intake = Intake(
         session.rpc, session.genesis, session.wallet, accounts.wallet_source(account), sources.journal
     )
-    plan = await intake.repair(account, NO_PROFILES, apply=apply)
+    plan = await intake.repair(account, sources.senders, apply=apply)
     await sources.drain()
     return plan
 

@@ -106,7 +106,7 @@ class Sources:
     """The sources of the institution that `test_pipeline.opened` provides. None of them waits for the queue."""
 
     def __init__(self, hospital, senders=NO_PROFILES):
-        self._senders = senders
+        self.senders = senders
         self.hospital, self.session, self.database = hospital, hospital.care.north, hospital.database
         self.journal = IntakeJournal(self.database)
         names, store = RecordIds(self.session.wallet.root), ActiveRecordStore(self.database)
@@ -152,7 +152,7 @@ class Sources:
             self.journal,
             lease=partial(import_lease, self.database),
         )
-        reader = Reader(senders=self._senders)
+        reader = Reader(senders=self.senders)
         try:
             found = reader.read([path])
             assert found.parts, found.outcomes

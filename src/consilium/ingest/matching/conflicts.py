@@ -19,6 +19,7 @@ from consilium.ingest.matching.corrected_details import since_senders_version
 from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint, Stage
 from consilium.ingest.matching.ordering import supersedes
 from consilium.ingest.matching.record_index import RecordIndex, Versions
+from consilium.ingest.matching.retimed_corrections import last_stated
 from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ingest.validation.statements import ALLERGY, RESULTS, TYPES, Statement, statement_of
 
@@ -157,7 +158,7 @@ class Conflicts:
 
     def _with_list_members(self, family: Sequence[Versions], version: SourceVersion) -> list[Versions]:
         """Add the other entries of a resource's list, because a list may repeat a code in a different order."""
-        newest, members = family[0][-1], list(family[-COMPARED_MAX:])
+        newest, members = last_stated(family[0]) or family[0][-1], list(family[-COMPARED_MAX:])
         if is_matched_by_name(newest, version) and newest.group:
             members += [
                 versions

@@ -198,7 +198,8 @@ class RecordDeduplicator:
         self._instructions.replace_retimed("Observation")
         self._record_reports(reports, pairs, arrivals, deletions)
         self._instructions.withdraw_omitted(replaced_groups)
-        self._instructions.review_omitted_entries(source_versions)
+        self._instructions.review_omitted_allergies(source_versions)
+        self._instructions.review_diagnoses(source_versions, arrivals, deletions)
         self._instructions.replace_retimed("DiagnosticReport")
         for newer_versions, older_versions in outdated_duplicates(self._index):
             self._replace_under_alias(newer_versions, older_versions)

@@ -34,8 +34,8 @@ _OMITTED_ALLERGY: Final = (
     "sender to delete it or to mark it as inactive."
 )
 _OMITTED_DIAGNOSIS: Final = (
-    "The sender's latest message omits this diagnosis, so it has left the chart. The message has action codes, and may "
-    "list only changes. Set `diagnosis_lists` in the sender's profile, and ask it to resend a diagnosis that still holds."
+    "This diagnosis is not in the chart, because the sender's latest message omits it. That message may list only "
+    "changes. Set `diagnosis_lists` in the sender's profile, and ask it to repeat the diagnoses that still hold."
 )
 _UNKNOWN_PARENT: Final = (
     "The message replaces a document that the chart does not have from this sender. If the chart has that document "
@@ -267,22 +267,72 @@ class SenderInstructions:
             if all(version.group != parent for version in (*stored, *incoming)):
                 self._editor.report(parent, arrival.new, _UNKNOWN_PARENT)
 
-    def review_omitted_entries(self, source_versions: Sequence[SourceVersion]) -> None:
-        """Report the entries that a later list omits. Of the allergies, withdraw only "No known allergies" and the like."""
+    def review_diagnoses(
+        self,
+        source_versions: Sequence[SourceVersion],
+        arrivals: Sequence[Arrival],
+        deletions: Sequence[Deletion],
+    ) -> None:
+        """Report the diagnoses that a doubtful list displaces, and those that a deletion may have meant."""
+        doubtful_lists = self._list_times(source_versions)
+        for omitted in self._changes.withdrawn:
+            if (
+                omitted.kind == "Condition"
+                and omitted.group in doubtful_lists
+                and omitted.stage is not Stage.RETRACTED
+                and not self.lists.is_erased(self._index.find(omitted.earlier))
+            ):
+                self._editor.report(
+                    omitted.earlier, omitted._replace(record=omitted.earlier), _OMITTED_DIAGNOSIS
+                )
+        retractions = [
+            deletion.version for deletion in deletions if deletion.version and deletion.kind == "Condition"
+        ]
+        for arrival in arrivals:
+            if (new := arrival.new).kind != "Condition":
+                continue
+            if new.stage is Stage.RETRACTED:
+                retractions.append(
+                    arrival.version._replace(statement=statements.statement_of(arrival.resource))
+                )
+            elif new.group in doubtful_lists and not self._index.find(new.key):
+                self._editor.report(new.key, new._replace(record=b""), _OMITTED_DIAGNOSIS)
+        for retraction in retractions:
+            if retraction.key and any(retraction.statement) and not retraction.replaces:
+                self._report_missed_diagnoses(retraction)
+
+    def _report_missed_diagnoses(self, retraction: SourceVersion) -> None:
+        """Report each diagnosis that a deletion describes, but has missed because only one of them has a number."""
+        target = self._index.find(self._fingerprinter.mark("key", retraction.key))
+        if any(version.content and version.stage is not Stage.RETRACTED for version in target):
+            return
+        group = self._fingerprinter.mark("group", retraction.group)
+        for *_, newest in filter(None, self._index.resources if group else ()):
+            if (
+                (newest.kind, newest.group) == ("Condition", group)
+                and not is_retracted(newest)
+                and newest.sent_at < (retraction.sent_ms, retraction.message_ms)
+                and (resource := self._editor.resource(newest))
+                and not statements.statement_of(resource).conflicts_with(retraction.statement)
+            ):
+                self._editor.report(newest.record, newest, UNCERTAIN_TARGET)
+
+    def _list_times(self, source_versions: Sequence[SourceVersion]) -> dict[bytes, tuple[int, int]]:
+        """Return the time and sequence number of the latest message for each list whose omissions need a review."""
         list_times: dict[bytes, tuple[int, int]] = {}
         for version in source_versions:
             for group in (self._fingerprinter.mark("group", name) for name in version.lists):
                 list_times[group] = max(list_times.get(group, (0, 0)), (version.sent_ms, version.message_ms))
+        return list_times
+
+    def review_omitted_allergies(self, source_versions: Sequence[SourceVersion]) -> None:
+        """Report the allergies that a later list omits. Withdraw only entries such as "No known allergies"."""
+        list_times = self._list_times(source_versions)
         for versions in filter(None, self._index.resources if list_times else ()):
             newest = versions[-1]
             if (list_time := list_times.get(newest.group)) is None:
                 continue
-            if newest.kind == "Condition":
-                if newest.stage is not Stage.RETRACTED and newest in self._changes.withdrawn:
-                    omitted = newest._replace(record=newest.earlier)
-                    self._editor.report(newest.earlier, omitted, _OMITTED_DIAGNOSIS)
-                continue
-            if is_retracted(newest):
+            if newest.kind != statements.ALLERGY or is_retracted(newest):
                 continue
             if newest.sent_at > list_time or (
                 newest.sent_at == list_time and id(versions) in self._editor.batch_resources

@@ -115,7 +115,11 @@ class RepairPlanner:
         self._uncertain_entries = {
             (version.group, version.first_code)
             for versions in self._resources
-            if (newest := last_record(versions)) and newest.record in erased_ids
+            if (newest := last_record(versions))
+            and (
+                newest.record in erased_ids
+                or (newest.kind == "Condition" and newest.stage is Stage.RETRACTED)
+            )
             for version in versions
             if version.kind in LISTED_TYPES and version.group and version.content and not version.marks
         }

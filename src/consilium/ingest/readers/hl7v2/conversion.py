@@ -35,9 +35,10 @@ from consilium.ingest.readers.hl7v2.syntax.datatypes import code_system, present
 from consilium.ingest.readers.hl7v2.syntax.groups import Order
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
 from consilium.ingest.readers.hl7v2.syntax.times import time_ms
-from consilium.ingest.validation.statements import gives_no_information
+from consilium.ingest.validation.statements import Statement, gives_no_information, statement_of
 
 _SUPERSEDED: Final = "a later message in the file replaces it"
+_ADDED_AGAIN: Final = "a later segment adds the diagnosis again"
 _REPORTED: Final = frozenset("FCPAR")
 """The values of OBR-25 that show that an order has results, even if its message is not a result message."""
 
@@ -74,7 +75,10 @@ class Conversion:
         order_groups = groups.orders(
             message.segments, is_vaccination=message.kind in message_types.VACCINATIONS
         )
-        yield from self._diagnoses(order_groups, {*self._current_segments("DG1", is_latest)})
+        if message.has_diagnosis_changes:
+            yield from self._changed_diagnoses(order_groups)
+        else:
+            yield from self._diagnoses(order_groups, {*self._current_segments("DG1", is_latest)})
         yield from self._allergies({*self._current_segments("AL1", is_latest)})
         for prb in message.all("PRB"):
             yield Draft(
@@ -103,7 +107,7 @@ class Conversion:
         """Return the segments with this name, unless they are a snapshot that a later ADT message replaces."""
         current_segments = []
         is_snapshot = self._message.kind == "ADT" and not (
-            segment_name == "DG1" and self._message.has_diagnosis_changes
+            segment_name == "DG1" and self._message.may_omit_diagnoses
         )
         for segment in self._message.all(segment_name):
             if not is_snapshot or is_latest(identity.snapshot_name(segment)):
@@ -130,11 +134,30 @@ class Conversion:
                     key = identity.list_member(dg1, self._visit_key, self._message.application)
                     if self._message.kind != "ADT":
                         key = ResourceKey(("diagnoses of", *self._subject(order)), key.name)
-                    elif self._message.has_diagnosis_changes:
-                        key = replace(key, is_list=False, is_guess=not dg1.peek(20))
                     yield Draft(
                         conditions.diagnosis(dg1), key, [dg1], confidentiality.of_segments([order.common])
                     )
+
+    def _changed_diagnoses(self, order_groups: Sequence[Order]) -> Iterator[Draft]:
+        """Yield diagnoses that each change one entry of the list. A deletion and a later addition form an update."""
+        later_statements: dict[KeyParts, list[Statement]] = {}
+        drafts = []
+        diagnoses = [(dg1, order.common) for order in order_groups for dg1 in order.diagnoses]
+        for dg1, orc in reversed(diagnoses):
+            key = identity.list_member(dg1, self._visit_key, self._message.application)
+            is_numbered, is_deleted = bool(dg1.peek(20)), dg1.peek(21).upper() == "D"
+            if not (dg1.has_content(dg1.source(3) + dg1.source(4)) or (is_numbered and is_deleted)):
+                continue
+            resource = conditions.diagnosis(dg1, needs_code=not is_deleted)
+            statement, additions = statement_of(resource or {}), later_statements.setdefault(key.name, [])
+            if not is_deleted:
+                additions.append(statement)
+            elif any(is_numbered or not addition.conflicts_with(statement) for addition in additions):
+                dg1.drop(_ADDED_AGAIN, is_clinical=False)
+                continue
+            key = replace(key, is_list=False, is_guess=not is_numbered)
+            drafts.append(Draft(resource, key, [dg1], confidentiality.of_segments([orc])))
+        return reversed(drafts)
 
     def _subject(self, order: Order) -> KeyParts:
         """Return the key of what a message is about: an order, a booking, or else the visit."""

@@ -66,7 +66,12 @@ class ParsedMessage:
     @property
     def has_diagnosis_changes(self) -> bool:
         """Whether its diagnoses are changes to the sender's list, and not the whole list."""
-        return self.profile.diagnosis_lists == "changes"
+        return self.kind == "ADT" and self.profile.diagnosis_lists == "changes"
+
+    @property
+    def may_omit_diagnoses(self) -> bool:
+        """Whether its action codes (DG1-21) suggest that it has only changes, and no profile settles that."""
+        return not self.profile.diagnosis_lists and any(dg1.peek(21) for dg1 in self.all("DG1"))
 
     @cached_property
     def sender(self) -> str:

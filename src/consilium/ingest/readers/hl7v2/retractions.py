@@ -76,13 +76,16 @@ def list_keys(message: ParsedMessage) -> dict[KeyParts, ResourceKey]:
     """
     if message.kind != "ADT":
         return {}
-    segments = [
-        dg1
-        for dg1 in message.all("DG1")
-        if (dg1.has_content(dg1.source(3) + dg1.source(4)) and not message.has_diagnosis_changes)
-        or updates.is_null(dg1, 3)
-        or updates.is_null(dg1, 4)
-    ]
+    segments = []
+    for dg1 in message.all("DG1"):
+        is_null = updates.is_null(dg1, 3) or updates.is_null(dg1, 4)
+        has_code = dg1.has_content(dg1.source(3) + dg1.source(4))
+        if (
+            (is_null and not has_code and not dg1.peek(20))
+            if message.has_diagnosis_changes
+            else (is_null or has_code)
+        ):
+            segments.append(dg1)
     if all(updates.is_null(al1, 3) for al1 in message.all("AL1")):
         segments += message.all("AL1")
     visit_key = _visit_key(message)
@@ -91,16 +94,13 @@ def list_keys(message: ParsedMessage) -> dict[KeyParts, ResourceKey]:
 
 
 def reviewed_lists(message: ParsedMessage) -> list[KeyParts]:
-    """Return the lists of an ADT message whose omitted entries a reviewer must check.
-
-    Action codes in DG1-21 suggest that a message has only the changes, unless the sender's profile settles that.
-    """
+    """Return the lists of an ADT message whose omitted entries a reviewer must check."""
     if message.kind != "ADT":
         return []
     topics = []
     if any(al1.has_content(al1.source(3)) for al1 in message.all("AL1")):
         topics.append(identity.allergies(message.application))
-    if not message.profile.diagnosis_lists and any(dg1.peek(21) for dg1 in message.all("DG1")):
+    if message.may_omit_diagnoses:
         topics.append(identity.diagnoses(_visit_key(message), message.application))
     return topics
 

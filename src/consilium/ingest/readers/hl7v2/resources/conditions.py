@@ -47,10 +47,10 @@ def described_code(segment: Segment) -> Json | None:
     return code or None
 
 
-def diagnosis(dg1: Segment) -> Json | None:
-    """Convert a DG1, or return None if it names no diagnosis."""
+def diagnosis(dg1: Segment, *, needs_code: bool = True) -> Json | None:
+    """Convert a DG1, or return None if it names no diagnosis. A deletion may have only its number."""
     code = described_code(dg1)
-    if code is None:
+    if code is None and needs_code:
         return None
     status = lookup(dg1, 21, {"D": _IN_ERROR}) or lookup(dg1, 6, _CERTAINTIES)
     return without_empty(
