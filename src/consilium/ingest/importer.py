@@ -40,6 +40,7 @@ from consilium.ingest.matching.corrected_details import CORRECTION_REPLACED, REC
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.reconciliation import chart_fingerprints, own_lines, read_own_record
 from consilium.ingest.matching.registrations import source_of
+from consilium.ingest.matching.sender_instructions import OMITTED_DIAGNOSIS
 from consilium.ingest.payloads import Prepared, prepare, with_record_ids
 from consilium.ingest.readers.hl7v2 import opt_outs
 from consilium.ingest.readers.input_files import read_chart
@@ -67,6 +68,7 @@ class Recorded(Imported):
         corrected: The number of entries that replaced an earlier version.
         unapplied: The HL7 v2 status changes and corrections whose earlier record was not found, which a person must
             check. It also lists each Consent or segment that restricts sharing, because this function only stores it.
+            Without `node`, it lists each manual correction that an update has replaced.
         privacy_findings: What your privacy officer must assess because earlier records have become sensitive, such
             as another institution's read of them. With `node`, the review queue has these findings instead.
     """
@@ -216,7 +218,7 @@ async def import_bundle(
         skipped=changes.duplicates + changes.older + changes.erased,
         corrected=linked_count,
         unapplied=(
-            *_unapplied_changes(changes.unresolved),
+            *_unapplied_changes(changes.unresolved, has_review_queue=node is not None),
             *await asyncio.to_thread(_unapplied_choices, parsed_bundle),
             *(
                 f"{content.location}: {content.reason}"
@@ -233,17 +235,17 @@ async def _has_sensitive_records(session: Session, patient: bytes) -> bool:
     return any(line.compartment != general_id for line in await own_lines(session, patient))
 
 
-def _unapplied_changes(notices: Sequence[UnresolvedChange]) -> list[str]:
-    """Describe the changes that need a person, except an update that has replaced the result of `records correct`."""
+def _unapplied_changes(notices: Sequence[UnresolvedChange], *, has_review_queue: bool) -> list[str]:
+    """Describe the changes that need a person. A review queue alone reports the replacement of a corrected record."""
     return [
         f"{notice.label}: "
         + (
             notice.reason
-            if notice.reason in (CORRECTION_REPLACED, KEPT_OUT)
+            if notice.reason in (CORRECTION_REPLACED, RECORD_REPLACED, KEPT_OUT, OMITTED_DIAGNOSIS)
             else "no earlier record was changed"
         )
         for notice in notices
-        if notice.reason != RECORD_REPLACED
+        if not (has_review_queue and notice.reason == RECORD_REPLACED)
     ]
 
 

@@ -5,6 +5,7 @@ import pytest
 from consilium.client.operations.charts.erasure import erasures_of
 from consilium.config.sections.gateway import Hl7Sender
 from consilium.ingest.matching.conflicts import UNCERTAIN_TARGET
+from consilium.ingest.matching.sender_instructions import OMITTED_DIAGNOSIS
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.review.store import ReviewQueue
 from tests.unit.ingest.correction_cases import adt, iam
@@ -94,7 +95,10 @@ async def test_a_deletion_erases_no_omitted_diagnosis(opened):
     ("code", "story", "remaining_names"),
     [
         ("", "A:asthma D:asthma,A:asthma", ["asthma"]),
+        ("", "A:asthma,A:gout,D:asthma", ["gout"]),
+        ("", "A:asthma,U:asthma", ["asthma"]),
         ("99999", "A:asthma D:asthma,A:gout", ["gout"]),
+        ("99999", "A:mumps,A:asthma D:mumps A:gout,A:mumps", ["asthma", "gout", "mumps"]),
         ("99999", "A:asthma,A:gout D:asthma D:gout", []),
         ("99999", "A:asthma A:gout D:asthma A:mumps", ["gout", "mumps"]),
     ],
@@ -115,6 +119,7 @@ async def test_changes_apply_in_order_and_outlast_a_repair(opened, route, code, 
         (f'DG1|1||asthma^asthma^L|""{"|" * 16}id-asthma|U', ["asthma", "gout"], 0),
         (f'DG1|1||""{"|" * 17}id-asthma|D', ["gout"], 0),
         (f"DG1|1{'|' * 19}id-asthma|D", ["gout"], 0),
+        (f"DG1|1{'|' * 19}id-asthma|D\rDG1|2||mumps^mumps^L{'|' * 17}id-asthma|A", ["gout", "mumps"], 0),
         (f"DG1|1||asthma^asthma^L{'|' * 18}D", ["asthma", "gout"], 1),
     ],
 )
@@ -146,3 +151,20 @@ async def test_a_sender_can_delete_two_allergies_with_one_code(opened, route):
         both = iam(1, "A") + "\rIAM|2|DA|99999^B^L|SV|Swelling|A"
         await send(sources, route, both, iam(2, "A", "D"), iam(3, "B", "D"))
         assert await names(sources, "AllergyIntolerance") == []
+
+
+@pytest.mark.parametrize("story", ["D:gout A:gout", "D:gout,A:mumps :gout", "A:gout,A:mumps U:gout"])
+async def test_the_last_of_a_files_lists_counts_if_their_times_are_equal(opened, story):
+    async with opened() as hospital:
+        sources = Sources(hospital)
+        await send(sources, "file", "\r".join(messages(word)[0] for word in story.split()))
+        assert await names(sources, "Condition") == ["gout"]
+
+
+async def test_the_sdk_reports_a_displaced_diagnosis(opened):
+    first_list, addition = messages("A:asthma A:gout")
+    async with opened() as hospital:
+        sources = Sources(hospital)
+        await send(sources, "mllp", first_list)
+        result = await sources.sdk(addition.encode())
+        assert [entry.partition(": ")[2] for entry in result.unapplied] == [OMITTED_DIAGNOSIS]

@@ -287,6 +287,13 @@ async def test_an_update_builds_on_the_senders_version_if_the_correction_is_lost
     assert allergy["reaction"][0]["manifestation"] == [{"text": "Anaphylaxis"}]
 
 
+async def test_the_sdk_reports_a_replaced_correction_itself_if_it_has_no_node(sources, correct):
+    await send(sources, "mllp", adt(1, PENICILLIN))
+    await correct(sources, "AllergyIntolerance", {"reaction": COLLAPSE})
+    result = await sources.sdk(adt(2, WITH_ONSET).encode())
+    assert [entry.partition(": ")[2] for entry in result.unapplied] == [RECORD_REPLACED]
+
+
 async def test_the_sdk_reports_an_update_that_replaces_a_correction_as_applied(sources, correct):
     await send(sources, "file", export(NORA))
     await correct(sources, "Patient", {"gender": "other"})

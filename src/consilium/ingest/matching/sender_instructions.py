@@ -33,7 +33,7 @@ _OMITTED_ALLERGY: Final = (
     "The sender's latest allergy list omits this allergy. It stays in the chart. If it no longer applies, ask the "
     "sender to delete it or to mark it as inactive."
 )
-_OMITTED_DIAGNOSIS: Final = (
+OMITTED_DIAGNOSIS: Final = (
     "This diagnosis is not in the chart, because the sender's latest message omits it. That message may list only "
     "changes. Set `diagnosis_lists` in the sender's profile, and ask it to repeat the diagnoses that still hold."
 )
@@ -283,7 +283,7 @@ class SenderInstructions:
                 and not self.lists.is_erased(self._index.find(omitted.earlier))
             ):
                 self._editor.report(
-                    omitted.earlier, omitted._replace(record=omitted.earlier), _OMITTED_DIAGNOSIS
+                    omitted.earlier, omitted._replace(record=omitted.earlier), OMITTED_DIAGNOSIS
                 )
         retractions = [
             deletion.version for deletion in deletions if deletion.version and deletion.kind == "Condition"
@@ -296,7 +296,7 @@ class SenderInstructions:
                     arrival.version._replace(statement=statements.statement_of(arrival.resource))
                 )
             elif new.group in doubtful_lists and not self._index.find(new.key):
-                self._editor.report(new.key, new._replace(record=b""), _OMITTED_DIAGNOSIS)
+                self._editor.report(new.key, new._replace(record=b""), OMITTED_DIAGNOSIS)
         for retraction in retractions:
             if retraction.key and any(retraction.statement) and not retraction.replaces:
                 self._report_missed_diagnoses(retraction)

@@ -136,7 +136,7 @@ class RepairPlanner:
             if versions and versions[-1].record in self._replay.payloads and not versions[-1].is_original
         ]
         matches = self._match(expected)
-        self._note_moved_allergies(expected, matches)
+        self._note_moved_entries(expected, matches)
         restored_ids = {
             id(versions) for at, versions in matches.items() if self._was_omitted(expected[at], versions)
         }
@@ -236,17 +236,15 @@ class RepairPlanner:
             matches[position] = self._index.find(version.record)
         return matches
 
-    def _note_moved_allergies(
-        self, expected: list[RecordFingerprint], matches: Mapping[int, Versions]
-    ) -> None:
-        """Protect the allergies that share a code, if the chart has the replay's allergens under other keys."""
+    def _note_moved_entries(self, expected: list[RecordFingerprint], matches: Mapping[int, Versions]) -> None:
+        """Protect a list's entries that share a code, if the chart has the replay's entries under other keys."""
         stored_names, replayed_names, moved_entries = defaultdict(set), defaultdict(set), set()
         for *_, newest in self._resources:
-            if newest.kind == ALLERGY and newest.record in self._stored:
+            if newest.kind in LISTED_TYPES and newest.record in self._stored:
                 stored = statement_of(self._stored[newest.record].resource)
                 stored_names[newest.group, newest.first_code].add(stored.name)
         for position, new in enumerate(expected):
-            if new.kind == ALLERGY and new.group and not new.marks:
+            if new.kind in LISTED_TYPES and new.group and not new.marks:
                 replayed = statement_of(parse(self._replay.payloads[new.record].raw))
                 replayed_names[new.group, new.first_code].add(replayed.name)
                 own_record = self._stored.get(matches[position][-1].record) if position in matches else None

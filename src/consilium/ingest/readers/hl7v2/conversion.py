@@ -35,10 +35,10 @@ from consilium.ingest.readers.hl7v2.syntax.datatypes import code_system, present
 from consilium.ingest.readers.hl7v2.syntax.groups import Order
 from consilium.ingest.readers.hl7v2.syntax.segments import Segment
 from consilium.ingest.readers.hl7v2.syntax.times import time_ms
-from consilium.ingest.validation.statements import Statement, gives_no_information, statement_of
+from consilium.ingest.validation.statements import gives_no_information, statement_of
 
 _SUPERSEDED: Final = "a later message in the file replaces it"
-_ADDED_AGAIN: Final = "a later segment adds the diagnosis again"
+_OVERRIDDEN: Final = "a later segment changes the same diagnosis"
 _REPORTED: Final = frozenset("FCPAR")
 """The values of OBR-25 that show that an order has results, even if its message is not a result message."""
 
@@ -60,7 +60,7 @@ class Conversion:
                 is_cancelled = draft.value.get("status") == "cancelled" and not draft.key.is_guess
                 draft.key = replace(
                     draft.key,
-                    is_update=is_cancelled or updates.is_update(draft.sources, event),
+                    is_update=is_cancelled or draft.key.is_update or updates.is_update(draft.sources, event),
                     cleared=updates.cleared_elements(draft.value["resourceType"], draft.sources, event),
                 )
             yield draft
@@ -106,11 +106,8 @@ class Conversion:
     def _current_segments(self, segment_name: str, is_latest: Callable[[str], bool]) -> list[Segment]:
         """Return the segments with this name, unless they are a snapshot that a later ADT message replaces."""
         current_segments = []
-        is_snapshot = self._message.kind == "ADT" and not (
-            segment_name == "DG1" and self._message.may_omit_diagnoses
-        )
         for segment in self._message.all(segment_name):
-            if not is_snapshot or is_latest(identity.snapshot_name(segment)):
+            if self._message.kind != "ADT" or is_latest(identity.snapshot_name(segment)):
                 current_segments.append(segment)
             else:
                 segment.drop(_SUPERSEDED, is_clinical=False)
@@ -139,24 +136,28 @@ class Conversion:
                     )
 
     def _changed_diagnoses(self, order_groups: Sequence[Order]) -> Iterator[Draft]:
-        """Yield diagnoses that each change one entry of the list. A deletion and a later addition form an update."""
-        later_statements: dict[KeyParts, list[Statement]] = {}
+        """Yield diagnoses that each change one entry of the list. Of several changes to one entry, the last counts."""
+        later_drafts: dict[KeyParts, list[Draft]] = {}
         drafts = []
         diagnoses = [(dg1, order.common) for order in order_groups for dg1 in order.diagnoses]
         for dg1, orc in reversed(diagnoses):
-            key = identity.list_member(dg1, self._visit_key, self._message.application)
             is_numbered, is_deleted = bool(dg1.peek(20)), dg1.peek(21).upper() == "D"
             if not (dg1.has_content(dg1.source(3) + dg1.source(4)) or (is_numbered and is_deleted)):
                 continue
-            resource = conditions.diagnosis(dg1, needs_code=not is_deleted)
-            statement, additions = statement_of(resource or {}), later_statements.setdefault(key.name, [])
-            if not is_deleted:
-                additions.append(statement)
-            elif any(is_numbered or not addition.conflicts_with(statement) for addition in additions):
-                dg1.drop(_ADDED_AGAIN, is_clinical=False)
-                continue
-            key = replace(key, is_list=False, is_guess=not is_numbered)
-            drafts.append(Draft(resource, key, [dg1], confidentiality.of_segments([orc])))
+            key = identity.list_member(dg1, self._visit_key, self._message.application)
+            draft = Draft(
+                conditions.diagnosis(dg1, needs_code=not is_deleted),
+                replace(key, is_list=False, is_guess=not is_numbered),
+                [dg1],
+                confidentiality.of_segments([orc]),
+            )
+            namesakes = later_drafts.setdefault(key.name, [])
+            if later := next((other for other in namesakes if _overrides(other, draft)), None):
+                dg1.drop(_OVERRIDDEN, is_clinical=False)
+                later.key = replace(later.key, is_update=True)
+            else:
+                namesakes.append(draft)
+                drafts.append(draft)
         return reversed(drafts)
 
     def _subject(self, order: Order) -> KeyParts:
@@ -282,3 +283,11 @@ class Conversion:
 
     def _order_key(self, order: Order) -> ResourceKey:
         return ResourceKey(identity.request(self._message.header, order), alias=identity.request_alias(order))
+
+
+def _overrides(later: Draft, earlier: Draft) -> bool:
+    """Return whether two changes with one number or code mean the same diagnosis. Two additions may both apply."""
+    if not earlier.key.is_guess:
+        return True
+    is_change = any(updates.is_update(draft.sources, "") for draft in (later, earlier))
+    return is_change and not statement_of(later.value or {}).conflicts_with(statement_of(earlier.value or {}))

@@ -76,11 +76,13 @@ class Survey:
     def is_latest_snapshot(
         self, patient_key: Key, message: ParsedMessage, message_index: int, segment_name: str
     ) -> bool:
-        """Return whether this message is the last snapshot of a segment type for its patient or visit."""
-        return (
-            self.latest_snapshots.get(_snapshot(patient_key, message, segment_name), (0, message_index))[1]
-            == message_index
-        )
+        """Return whether this message is the last snapshot of a segment type for its patient or visit.
+
+        Diagnoses that may be only changes yield only to a list of the same time, so that staff learn of omissions.
+        """
+        is_doubtful = segment_name == "DG1" and message.may_omit_diagnoses
+        snapshot_hash = _snapshot(patient_key, message, segment_name, is_per_time=is_doubtful)
+        return self.latest_snapshots.get(snapshot_hash, (0, message_index))[1] == message_index
 
 
 def survey_file(stream: IO[bytes], encoding: str, senders: SenderProfiles) -> Survey:
@@ -166,13 +168,12 @@ def _record_patient(survey: Survey, message: ParsedMessage, message_index: int) 
     if is_admission:
         snapshots = (segment for segment in message.segments if segment.name in _SNAPSHOTS)
         for segment_name in set(map(identity.snapshot_name, snapshots)):
-            snapshot_hash, version = (
-                _snapshot(patient_key, message, segment_name),
-                (message.issued_ms or 0, message_index),
-            )
-            survey.latest_snapshots[snapshot_hash] = max(
-                survey.latest_snapshots.get(snapshot_hash, version), version
-            )
+            version = (message.issued_ms or 0, message_index)
+            for is_per_time in {False, segment_name == "DG1"}:
+                snapshot_hash = _snapshot(patient_key, message, segment_name, is_per_time=is_per_time)
+                survey.latest_snapshots[snapshot_hash] = max(
+                    survey.latest_snapshots.get(snapshot_hash, version), version
+                )
 
 
 def _assign_person(survey: Survey, number: RecordNumber, patient: Json, source: Source) -> Key:
@@ -208,7 +209,7 @@ def _completed(patient: Json, other_patient: Json, elements: list[str]) -> Json:
     return dict(json.loads(completed(filled, json.dumps(other_patient).encode(), ["meta"])))
 
 
-def _snapshot(patient_key: Key, message: ParsedMessage, segment_name: str) -> int:
+def _snapshot(patient_key: Key, message: ParsedMessage, segment_name: str, *, is_per_time: bool) -> int:
     visit_key = identity.visit(message.segments) if _SNAPSHOTS[segment_name[:3]] else ()
     return hash(
         (
@@ -217,6 +218,7 @@ def _snapshot(patient_key: Key, message: ParsedMessage, segment_name: str) -> in
             message.sender,
             "" if segment_name == "PV1" else message.application,
             visit_key,
+            (message.issued_ms or 0) if is_per_time else None,
         )
     )
 
