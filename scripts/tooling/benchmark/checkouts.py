@@ -23,13 +23,15 @@ from scripts.tooling.benchmark.rounds import Progress
 from tests.support.copying import PREVIOUS_RELEASE, released
 
 PROGRAM_TIMEOUT_S: Final = 1_800
+BUILD_SCRIPT: Final = "scripts/tooling/distribution/extension_build.py"
 
 
 def previous_checkout(folder: Path) -> Path:
     """Copy the previous release, and build its own compiled extension if this version uses one."""
     shutil.copytree(released(PREVIOUS_RELEASE).parent, folder, symlinks=True)
     if compiled.loops is not None:
-        build_script = folder / "scripts/tooling/distribution/extension_build.py"
+        # The release's own script does not work with today's cargo.
+        build_script = shutil.copy(ROOT / BUILD_SCRIPT, folder / BUILD_SCRIPT)
         subprocess.run([sys.executable, "-I", build_script], check=True, timeout=PROGRAM_TIMEOUT_S)
     return folder
 
