@@ -135,10 +135,16 @@ class Record(Action, frozen=True):
             )
 
         item = world.add_item(Item(self.marker, self.patient, hospital, "Immunization", rule=rule))
+        # A merged account's dose counts too, once the register has learnt of the merge.
+        accounts = {self.patient, *world.model.other_accounts(self.patient, hospital)}
         is_duplicate = any_of(
-            all_of(dose.item.stored.holds, dose.revoked.holds is False or None)
+            all_of(
+                dose.item.stored.holds,
+                dose.revoked.holds is False or None,
+                dose.item.patient == self.patient or None,
+            )
             for dose in doses.values()
-            if (dose.item.patient, dose.vaccine, dose.day) == (self.patient, self.vaccine, today(world))
+            if dose.item.patient in accounts and (dose.vaccine, dose.day) == (self.vaccine, today(world))
         )
         require(is_duplicate is not None)
         dose = doses[self.marker] = Dose(item, self.vaccine, today(world))
